@@ -168,11 +168,12 @@ mod tests {
         Cli::command().debug_assert();
     }
 
-    /// The words of each piece of code that the changelog has gained since release 0.7.0.
+    /// For each line that the changelog has gained since release 0.7.0, the words that it sets as
+    /// code.
     fn code_in_changelog() -> Vec<Vec<&'static str>> {
         let (newer, _) = include_str!("../CHANGELOG.md").split_once("\n## 0.7.0\n").unwrap();
-        let pieces = newer.split('`').skip(1).step_by(2);
-        pieces.map(|code| code.split_whitespace().collect()).collect()
+        let code = |line: &'static str| line.split('`').skip(1).step_by(2);
+        newer.lines().map(|line| code(line).flat_map(str::split_whitespace).collect()).collect()
     }
 
     #[test]
@@ -180,9 +181,8 @@ mod tests {
         let mut root = Cli::command();
         root.build();
         let (code, mut unexplained) = (code_in_changelog(), Vec::new());
-        let is_named = |words: &[&str]| {
-            code.iter().any(|piece| piece.windows(words.len()).any(|part| part == words))
-        };
+        let is_named =
+            |words: &[&str]| code.iter().any(|line| words.iter().all(|word| line.contains(word)));
         let released = concat!(
             include_str!("../tests/released/flags-0.7.0.tsv"),
             include_str!("../tests/released/flags-db4257b.tsv")
@@ -197,7 +197,8 @@ mod tests {
             let known: Vec<_> = command.get_arguments().filter_map(clap::Arg::get_long).collect();
             let gone = flags.split_whitespace().filter(|flag| !known.contains(&&flag[2..]));
             unexplained.extend(
-                gone.filter(|flag| !is_named(&[flag])).map(|flag| format!("{name} {flag}")),
+                gone.filter(|flag| !is_named(&[&words[..], &[flag]].concat()))
+                    .map(|flag| format!("{name} {flag}")),
             );
         }
         assert!(unexplained.is_empty(), "CHANGELOG.md must say what replaces {unexplained:?}");

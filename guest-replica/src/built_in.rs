@@ -20,7 +20,8 @@ pub(crate) fn is_built_in(name: &str) -> bool {
     name == COORDINATION || application::by_name(name).is_some()
 }
 
-/// Gives a folder of an earlier release the copy of its first settings. It needs the paths.
+/// Keeps a copy of the first settings, in case an edit of `cluster.toml` loses their line. A folder
+/// that was copied by hand lacks that copy. The guest needs its paths for this.
 #[cfg_attr(not(feature = "coordination"), expect(unused_variables))]
 pub(crate) fn copy_first_settings(setup: &Setup) {
     #[cfg(feature = "coordination")]

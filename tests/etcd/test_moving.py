@@ -217,7 +217,7 @@ class Moving(unittest.TestCase):
             (b"", "is empty"),
             (b"key=value\n", "is not a snapshot of etcd"),
             (b"difato backup 2\n" + bytes(100), "is a backup of DifATo"),
-            (gzip.compress(good), "is a gzip file"),
+            (gzip.compress(good), "unpack it if it is packed"),
             (good[:50], "is truncated"),
             (good[:8192], "is truncated"),
             (good[:-1], "is truncated"),

@@ -12,11 +12,11 @@ pub enum Error {
     #[error("is empty; save it again with `etcdctl snapshot save`")]
     Empty,
     /// It is something else.
-    #[error("is not a snapshot of etcd; make one with `etcdctl snapshot save`")]
+    #[error(
+        "is not a snapshot of etcd; unpack it if it is packed, or make one with `etcdctl snapshot \
+         save`"
+    )]
     Foreign,
-    /// It was compressed or packed with this program.
-    #[error("is a {0} file; unpack it, and import the snapshot that is in it")]
-    Packed(&'static str),
     /// It is what `difato backup` writes.
     #[error("is a backup of DifATo, not a snapshot of etcd; use `difato restore` for it")]
     Backup,
@@ -65,19 +65,13 @@ pub(crate) fn intact(holds: bool, otherwise: &'static str) -> Result<()> {
 /// The error for a file that begins with these bytes instead of a database.
 pub(crate) fn foreign(start: &[u8]) -> Error {
     let has = |offset, mark: &[u8]| start.get(offset..).is_some_and(|it| it.starts_with(mark));
-    let packers: [(usize, &[u8], &str); 6] = [
-        (0, b"\x1f\x8b", "gzip"),
-        (0, b"PK\x03\x04", "zip"),
-        (0, b"\x28\xb5\x2f\xfd", "zstd"),
-        (0, b"\xfd7zXZ", "xz"),
-        (0, b"BZh", "bzip2"),
-        (257, b"ustar", "tar"),
-    ];
-    match packers.into_iter().find(|(offset, mark, _)| has(*offset, mark)) {
-        Some((_, _, program)) => Error::Packed(program),
-        None if start.is_empty() => Error::Empty,
-        None if has(0, b"difato backup ") => Error::Backup,
-        None if has(16, &crate::bolt::MAGIC.to_be_bytes()) => Error::BigEndian,
-        None => Error::Foreign,
+    if start.is_empty() {
+        Error::Empty
+    } else if has(0, b"difato backup ") {
+        Error::Backup
+    } else if has(16, &crate::bolt::MAGIC.to_be_bytes()) {
+        Error::BigEndian
+    } else {
+        Error::Foreign
     }
 }

@@ -217,7 +217,7 @@ counters! {
         max_payload_bytes: StatusGauge, Resources, "0.3",
             "The guest's setting of that name";
         host_max_payload_bytes: StatusGauge, Resources, "0.3",
-            "The host agent's `max_payload_bytes`, or 0 for an older host agent";
+            "The host agent's `max_payload_bytes`";
         retain_messages: StatusGauge, Resources, "0.7",
             "The guest's setting of that name";
         retain_bytes: StatusGauge, Resources, "0.7",

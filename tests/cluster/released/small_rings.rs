@@ -212,6 +212,11 @@ fn a_retired_server_does_not_count_and_stays_retired() {
     stop_all(&mut cluster);
     run(&cluster.folder, "host 0 h0; host 1 h1; rm -r c").done();
     assert_refuses(&cluster.folder, "--dir op h0 h2", "its server is retired");
+    let list = cluster.folder.beside().join("h0/retired.toml");
+    let saved = fs::read(&list).unwrap();
+    fs::write(&list, [&b"# f\xfcr immer\n"[..], &saved].concat()).unwrap();
+    assert_refuses(&cluster.folder, "--dir op h0 h1 h2", "retired.toml: it is not text in UTF-8");
+    fs::write(&list, saved).unwrap();
 
     let said = run(&cluster.folder, "difato migrate --dir op --into c h0 h1 h2").done();
     assert!(said.contains("Server 2 stays retired"), "{said}");

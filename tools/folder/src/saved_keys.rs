@@ -26,7 +26,7 @@ use protocol::signing::SigningKey;
 pub use put_back::{PutBack, put_back};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::{ClientKeys, Cluster, Paths, parse_keys};
+use shared_registers::cluster::{ClientKeys, Cluster, Paths};
 use shared_registers::crypto::PublicKey;
 use shared_registers::ids::ClientId;
 use zeroize::Zeroizing;
@@ -39,7 +39,7 @@ use crate::clients::list::ClientList;
 use crate::cluster_text::{ClusterText, first_id};
 use crate::daily::settings::{self, BackupPolicy};
 use crate::error::bad_input;
-use crate::files::{cannot_replace, parse_bytes, read_text};
+use crate::files::{cannot_replace, parse_bytes};
 use crate::kinds::{Kind, Rule};
 use crate::machines::{self, Machines};
 use crate::new_folder::add_file;
@@ -117,7 +117,9 @@ impl Note {
     }
 
     fn load(paths: &Paths) -> Option<Note> {
-        parse_keys(&read_text(&Note::path(paths)).ok()?).ok()
+        // A migration asks for the admin key here, before it has converted this file.
+        let bytes = crate::state::read_whole(&Note::path(paths)).ok()?;
+        parse_bytes(&migration::converted("saved-keys.toml", &bytes))
     }
 }
 

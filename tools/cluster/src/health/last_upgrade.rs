@@ -8,7 +8,7 @@
 use std::path::Path;
 
 use anyhow::{Result, bail};
-use cluster_folder::Folder;
+use cluster_folder::{Folder, migrate};
 use coordination::level::OLDEST_SERVED_LEVEL;
 use protocol::messages::Status;
 use shared_registers::cluster::{Cluster, Paths};
@@ -71,12 +71,11 @@ pub(crate) fn confirm_by(dir: &Path, cluster: &Cluster, reports: &[StatusReport]
 
 /// The error for a folder with fixed keys names only the remedy that stops the cluster.
 fn check_folder(dir: &Path) -> Result<()> {
-    match Cluster::load(&Paths::new(dir)) {
-        Err(error) if error.to_string().contains("lacks `guest_keys") => {
-            Err(refusal(dir, Undone::FixedKeys))
-        }
-        _ => Ok(()),
+    let is_refused = Cluster::load(&Paths::new(dir)).is_err();
+    if is_refused && migrate::check(dir).is_ok_and(|findings| findings.has_fixed_keys) {
+        return Err(refusal(dir, Undone::FixedKeys));
     }
+    Ok(())
 }
 
 fn ask(operator: &Operator) -> Result<Vec<StatusReport>> {
@@ -84,19 +83,20 @@ fn ask(operator: &Operator) -> Result<Vec<StatusReport>> {
 }
 
 fn judge(cluster: &Cluster, reports: &[StatusReport]) -> Verdict {
-    let has_levels = cluster.application == coordination::NAME;
-    let each = usage::current(reports).map(|status| undone_by(status, has_levels));
+    let each = usage::current(reports).map(undone_by);
     tally(cluster.f, &each.collect::<Vec<_>>())
 }
 
 /// A guest that lacks one of these counters is from before the change that it counts.
-fn undone_by(status: &Status, has_levels: bool) -> Option<Undone> {
-    let level = Level::reported_by(status).map_or(0, |reported| reported.level);
+fn undone_by(status: &Status) -> Option<Undone> {
+    // Only the coordination service reports a level. The setting `application` does not show that
+    // it runs, because a cluster that names no program may run a user's instead.
+    let level = Level::reported_by(status).map(|reported| reported.level);
     if status.accepts_fixed_keys() != Some(0) {
         Some(Undone::FixedKeys)
     } else if status.shares_keys() != Some(1) {
         Some(Undone::UnsharedKeys)
-    } else if has_levels && level < OLDEST_SERVED_LEVEL.into() {
+    } else if level.is_some_and(|level| level < OLDEST_SERVED_LEVEL.into()) {
         Some(Undone::LowLevel)
     } else {
         None
@@ -144,12 +144,14 @@ mod tests {
             counters.extend(gauges.iter().map(|name| (name.as_str(), level)));
             reporting(&counters)
         };
-        assert_eq!(undone_by(&saying(0, 1, 5), true), None);
-        assert_eq!(undone_by(&saying(1, 1, 5), true), Some(Undone::FixedKeys));
-        assert_eq!(undone_by(&saying(0, 0, 5), true), Some(Undone::UnsharedKeys));
-        assert_eq!(undone_by(&saying(0, 1, 4), true), Some(Undone::LowLevel));
-        assert_eq!(undone_by(&saying(0, 1, 0), false), None);
-        assert_eq!(undone_by(&Status::default(), false), Some(Undone::FixedKeys));
+        assert_eq!(undone_by(&saying(0, 1, 5)), None);
+        assert_eq!(undone_by(&saying(1, 1, 5)), Some(Undone::FixedKeys));
+        assert_eq!(undone_by(&saying(0, 0, 5)), Some(Undone::UnsharedKeys));
+        assert_eq!(undone_by(&saying(0, 1, 4)), Some(Undone::LowLevel));
+        assert_eq!(undone_by(&saying(0, 1, 0)), Some(Undone::LowLevel));
+        let of_a_users_program = reporting(&[("accepts_fixed_keys", 0), ("shares_keys", 1)]);
+        assert_eq!(undone_by(&of_a_users_program), None);
+        assert_eq!(undone_by(&Status::default()), Some(Undone::FixedKeys));
     }
 
     #[test]

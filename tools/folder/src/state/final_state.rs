@@ -61,7 +61,7 @@ pub(super) fn find(
     let mut leave_out = |paths: &Paths, id: ServerId, why: anyhow::Error| {
         left_out.push(format!("{} does not count: {why:#}", paths.read_file(id).display()));
     };
-    let floors = highest_floors(folders, cluster);
+    let floors = highest_floors(folders, cluster)?;
     for (paths, id) in servers_in(folders, cluster).filter(|(at, id)| at.read_file(*id).exists()) {
         match open(paths, cluster, id, floors[id.index()]) {
             Ok(host) => hosts.push(host),
@@ -119,15 +119,15 @@ fn keep_stopped(folders: &[Paths], cluster: &Cluster) -> Result<Vec<Flock<File>>
 }
 
 /// For each server, the lowest incarnation that any of the folders still accepts (R6).
-fn highest_floors(folders: &[Paths], cluster: &Cluster) -> Vec<u32> {
+fn highest_floors(folders: &[Paths], cluster: &Cluster) -> Result<Vec<u32>> {
     let mut highest = vec![0; cluster.n()];
     for paths in folders {
-        let list = Retired::load(paths).unwrap_or_default();
+        let list = Retired::load(paths)?;
         for (highest, floor) in highest.iter_mut().zip(retired::floors(paths, cluster, &list)) {
             *highest = floor.max(*highest);
         }
     }
-    highest
+    Ok(highest)
 }
 
 /// Opens a file, unless its records may not be the cluster's. Those could be more than the true
