@@ -139,6 +139,8 @@ fn a_killed_migration_to_larger_rings_is_finished_by_the_next_run() {
             if has_run_again || folder.dir.exists() {
                 assert_same(&comparable(), &whole, step);
             }
+            let left = || script(&folder, "! ls -d .difato-init-*/*").run();
+            assert!(!has_run_again || left().code == Some(0), "{step}: files were left behind");
         });
     assert!(kills >= 100, "only {kills} kills");
     assert_same(&contents(&old), &before, "the old folders have changed");

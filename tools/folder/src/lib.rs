@@ -13,6 +13,7 @@
 //! | `kinds` | the table of all files: which are secret, and what takes them along |
 //! | `replace`, `steps` | the one way to replace a file; single writes, syncs and renames |
 //! | [`new_folder`], [`creation`] | a folder that appears whole; that of a new cluster |
+//! | `hidden` | where such a folder is built |
 //! | [`cluster_text`], [`server_settings`], [`retired`] | the three files with settings |
 //! | [`kept`] | what outlasts an edit of the settings |
 //! | [`fitting`] | notes for fitting the capacity to new machines |
@@ -52,6 +53,7 @@ pub mod etcd_users;
 pub mod files;
 pub mod fitting;
 mod folder;
+mod hidden;
 pub mod host;
 pub mod kept;
 pub mod key_claim;

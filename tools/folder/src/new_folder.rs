@@ -4,25 +4,20 @@
 //! renamed, so the folder appears whole or not at all. A volume cannot be replaced like that. There
 //! the hidden folder is inside, and its entries move up, with `cluster.toml` last.
 
-use std::fs::Permissions;
 use std::io::ErrorKind;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Context, Result};
 use serde::Serialize;
 use shared_registers::cluster::Paths;
-use tempfile::TempDir;
 use zeroize::Zeroizing;
 
 use crate::error::bad_input;
+use crate::hidden::{HIDDEN, Hidden};
 use crate::kinds::{Kind, Rule};
 use crate::steps::{sync, sync_parent};
 use crate::{Folder, kept, steps};
-
-/// The start of the hidden folder's name.
-const HIDDEN: &str = ".difato-init-";
 
 /// Fails unless `dir` is missing or empty. A new volume's `lost+found` and an interrupted command's
 /// hidden folder do not count. Nor do the marks that `rm -r DIR/*` leaves.
@@ -62,11 +57,11 @@ pub(crate) fn create(dir: &Path, write: impl FnOnce(&Paths) -> Result<()>) -> Re
     }
     // A rename cannot replace a mount point, a link, the current folder, or a folder with entries.
     let can_replace =
-        || hidden_in(parent).and_then(|empty| steps::rename(empty.path(), dir)).is_ok();
+        || Hidden::create_in(parent).and_then(|empty| steps::rename(empty.path(), dir)).is_ok();
     if dir.exists() && !can_replace() {
         return fill(dir, write);
     }
-    let hidden = hidden_in(parent).map_err(|error| {
+    let hidden = Hidden::create_in(parent).map_err(|error| {
         bad_input(format!("cannot create a folder in {}: {error}", parent.display()))
     })?;
     write(&Paths::new(hidden.path()))?;
@@ -74,7 +69,7 @@ pub(crate) fn create(dir: &Path, write: impl FnOnce(&Paths) -> Result<()>) -> Re
         ErrorKind::DirectoryNotEmpty | ErrorKind::NotADirectory => exists(dir),
         _ => cannot_create(dir, &error),
     })?;
-    let _ = hidden.keep();
+    hidden.keep();
     sync_parent(parent).with_context(|| format!("cannot sync {}", parent.display()))
 }
 
@@ -85,7 +80,7 @@ fn fill(dir: &Path, write: impl FnOnce(&Paths) -> Result<()>) -> Result<()> {
     let _lock = Folder::lock_host(dir)?;
     check_unused(dir)?;
     kept::erase(&Paths::new(dir)).map_err(cannot)?;
-    let hidden = hidden_in(dir).map_err(cannot)?;
+    let hidden = Hidden::create_in(dir).map_err(cannot)?;
     let paths = Paths::new(hidden.path());
     write(&paths)?;
     let mut entries = entries(hidden.path()).map_err(cannot)?;
@@ -113,12 +108,6 @@ pub(crate) fn add_keys(paths: &Paths, path: &Path, keys: &impl Serialize) -> Res
 
 fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
     fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect()
-}
-
-/// A private folder, which is removed when it is dropped.
-pub(crate) fn hidden_in(folder: &Path) -> io::Result<TempDir> {
-    let private = Permissions::from_mode(0o700);
-    tempfile::Builder::new().prefix(HIDDEN).permissions(private).tempdir_in(folder)
 }
 
 fn exists(dir: &Path) -> anyhow::Error {

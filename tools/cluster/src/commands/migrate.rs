@@ -10,7 +10,8 @@ use cluster_folder::Folder;
 use cluster_folder::migrate::{self, Findings, Outcome};
 use cluster_folder::saved_keys::USUAL_NAME;
 use cluster_folder::shell::quote_path;
-use shared_registers::cluster::ServerSettings;
+use shared_registers::cluster::{Paths, ServerSettings};
+use shared_registers::ids::ClientId;
 
 use self::args::MigrateArgs;
 use crate::error::{CheckFailed, bad_input};
@@ -99,11 +100,13 @@ fn check_all_were_read(dir: &Path, findings: &Findings) -> Result<()> {
 }
 
 fn small_rings_step(dir: &Path) -> String {
+    let is_operators = Paths::new(dir).client_keys(ClientId(0)).exists();
+    let operators = if is_operators { quote_path(dir) } else { "OPERATORS_DIR".into() };
     format!(
         "The rings are too small for this release, and register files cannot grow. Stop all \
          servers, and run `difato migrate --dir {} --into NEW`, followed by copies of the servers' \
          folders if they are on other machines.",
-        quote_path(dir)
+        operators
     )
 }
 

@@ -20,6 +20,7 @@ use crate::cluster_text::first_id;
 use crate::error::bad_input;
 use crate::files::cannot_replace;
 use crate::folder::write_toml;
+use crate::hidden::Hidden;
 use crate::replace::move_into_place;
 use crate::space_keys::SpaceKeys;
 use crate::steps::{sync, sync_all};
@@ -102,7 +103,7 @@ pub(super) fn update(
         )));
     }
     let cannot = |error| cannot_replace(paths.dir(), error);
-    let hidden = new_folder::hidden_in(paths.dir()).map_err(cannot)?;
+    let hidden = Hidden::create_in(paths.dir()).map_err(cannot)?;
     let has_other_admin_key = folder.cluster.admin_key().is_some()
         && bundle.cluster.admin_key().is_some_and(|key| Some(key) != folder.cluster.admin_key());
     let (new, party) = (Paths::new(hidden.path()), bundle.party.clone());

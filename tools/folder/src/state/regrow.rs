@@ -266,6 +266,8 @@ fn take_newest_clients(folders: &[Paths], new: &Paths) -> Result<()> {
                 .with_context(|| format!("cannot take the clients of {}", path.display()))?;
         }
     }
+    // The operator's own list may be the newest, and not have reached the hosts' files yet.
+    folder.finish_list()?;
     crate::clients::check_list(new)
 }
 
