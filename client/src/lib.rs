@@ -44,7 +44,7 @@
 //! | [`Delivered`] | the order number of a request that was broadcast |
 //! | [`Subscription`], [`Message`] | the ordered messages, and one of them |
 //! | [`ClientError`], [`Outcome`] | why a request failed, and whether it was ordered |
-//! | [`Application`] | a replicated state machine of your own |
+//! | [`Application`](application::Application) | a replicated state machine of your own |
 //!
 //! For locks, entries and watches, use the crate `coordination-client` instead.
 
@@ -121,8 +121,8 @@ pub mod admin {
     pub use crate::status::{StatusError, query_plans, query_server, query_status, query_trace};
 }
 
-/// What an [`Application`] needs, and [`check`](application::check) for its tests. The feature
-/// `guest` adds `launch`, the whole `main` of a program that replicates it.
+/// What an [`Application`](application::Application) needs, and [`check`](application::check) for
+/// its tests. The feature `guest` adds `launch`, the whole `main` of a program that replicates it.
 pub mod application {
     #[cfg(feature = "guest")]
     pub use guest_replica::program::{launch, launch_sandboxed};
@@ -135,7 +135,7 @@ pub mod application {
     pub use crate::check::check;
 }
 
-/// A cluster's description and keys, for [`ClientConfig::new`] and [`query_status`].
+/// A cluster's description and keys, for [`ClientConfig::new`] and [`admin::query_status`].
 pub mod cluster {
     pub use shared_registers::cluster::{
         ClientAuth, ClientKeys, Cluster, Durability, OperatorKeys, Paths, load_keys, parse_keys,
@@ -143,7 +143,8 @@ pub mod cluster {
     pub use shared_registers::crypto::{ClusterId, Secret};
 }
 
-/// What servers send: the parts of a [`Status`] and of a trace, and what a [`Witness`] sees.
+/// What servers send: the parts of an [`admin::Status`] and of a trace, and what a
+/// [`raw::Witness`] sees.
 pub mod raw {
     #[doc(inline)]
     pub use protocol::messages::{

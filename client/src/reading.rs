@@ -35,8 +35,8 @@ impl From<Reply> for Read {
 
 impl Client {
     /// Like [`Self::invoke`], for a request that changes nothing. It takes one round trip if all
-    /// servers [answer it](crate::Application::query), and is ordered otherwise. Either way it is
-    /// linearizable, and keeps its place among this client's requests and reads.
+    /// servers [answer it](crate::application::Application::query), and is ordered otherwise.
+    /// Either way it is linearizable, and keeps its place among this client's requests and reads.
     ///
     /// # Errors
     ///

@@ -35,7 +35,7 @@ pub struct GuardNotice {
     pub turn_blocked_by: u64,
     /// How often the host agent has hung.
     pub host_agent_hangs: u64,
-    /// See [`FORCED_TURN`].
+    /// See `FORCED_TURN`.
     pub forced_turn_at_ms: u64,
 }
 

@@ -224,7 +224,7 @@ pub const WINDOW_CHECKPOINTS: u64 = 3;
 pub const MAX_IN_FLIGHT: usize = KEPT_REPLIES;
 /// E3: a connection with a ticket ends this long after its nonce was drawn.
 pub const TICKET_LIFETIME: Micros = Micros::from_ms(90_000);
-/// E4: a dialer renews its connections after this time, or up to [`RENEWAL_SPREAD`] later.
+/// E4: a dialer renews its connections after this time, or up to `RENEWAL_SPREAD` later.
 pub const RENEW_AFTER: Micros = Micros::from_ms(45_000);
 /// It keeps clients that started together from renewing together.
 pub(crate) const RENEWAL_SPREAD: Micros = Micros::from_ms(8_000);

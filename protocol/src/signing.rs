@@ -37,7 +37,7 @@ impl SigningKey {
         self.0.sign(message).as_ref().try_into().expect("a signature has 64 bytes")
     }
 
-    /// Signs requests with one signature for each [`SIGNED_TOGETHER`] of them. Each request gets
+    /// Signs requests with one signature for each `SIGNED_TOGETHER` of them. Each request gets
     /// its path in a hash tree, so it can be verified without the others.
     pub fn sign_together(&self, orders: &mut [&mut OrderMessage]) {
         for orders in orders.chunks_mut(SIGNED_TOGETHER) {

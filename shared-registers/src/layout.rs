@@ -58,7 +58,7 @@ pub fn sync_failure_mark(error: &std::io::Error) -> u64 {
 
 /// Words of the read file's header.
 pub mod read {
-    /// [`super::READ_MAGIC`].
+    /// `super::READ_MAGIC`.
     pub const MAGIC: usize = 0;
     /// [`super::VERSION`] or [`super::MARKED_VERSION`].
     pub const VERSION: usize = 1;
@@ -133,7 +133,7 @@ pub mod read {
     pub const MENDED: usize = 56;
     /// When a start last found this file damaged: microseconds since 1970, or 0 for never.
     pub const MENDED_AT: usize = 57;
-    /// One bit per peer that has another history (R12). It is encoded like one of [`FLOORS`].
+    /// One bit per peer that has another history (R12). It is encoded like one of `FLOORS`.
     pub const DIFFERING: usize = 58;
     /// The host's counters: see [`crate::host_side::Counter`].
     pub const COUNTERS: usize = 64;
@@ -575,7 +575,7 @@ pub fn floor_word(server: ServerId) -> usize {
     read::FLOORS + server.index()
 }
 
-/// Encodes a floor for [`read::FLOORS`]. The upper half is its complement, which reveals damage.
+/// Encodes a floor for `read::FLOORS`. The upper half is its complement, which reveals damage.
 pub fn floor_to_word(floor: u32) -> u64 {
     u64::from(!floor) << 32 | u64::from(floor)
 }

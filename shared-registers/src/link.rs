@@ -2,7 +2,7 @@
 //! agents and guests.
 //!
 //! One thread serves many links, so no peer may block it or exhaust its memory. A read stops after
-//! about [`LINK_READ_BYTES`]. Senders check [`Link::has_room`] first (backpressure), so at most
+//! about `LINK_READ_BYTES`. Senders check [`Link::has_room`] first (backpressure), so at most
 //! [`LINK_SEND_BYTES`] plus one frame wait to be sent.
 
 use std::io::{self, ErrorKind, Read, Write};
@@ -53,7 +53,7 @@ impl<S: Read + Write> Link<S> {
         self.channel.peer()
     }
 
-    /// Reads what the socket has, up to [`LINK_READ_BYTES`], and hands each event to `each`.
+    /// Reads what the socket has, up to `LINK_READ_BYTES`, and hands each event to `each`.
     /// Returns how many bytes came. An error means that the link is to be dropped; events before it
     /// were handed over.
     pub fn read(

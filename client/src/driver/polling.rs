@@ -35,7 +35,7 @@ impl Polling {
 
 impl Client {
     /// Starts a probe of how far the servers have come. The receiver follows the
-    /// [mark](Poller::probed_mark) that the next polls find, until this function is called again.
+    /// mark that the next polls find, until this function is called again.
     pub fn probe_mark(&self) -> watch::Receiver<u64> {
         let (probed, marks) = watch::channel(0);
         // If the client has stopped, the next poll fails.
@@ -46,9 +46,9 @@ impl Client {
         marks
     }
 
-    /// Sends a query that [waits at the servers](crate::Application::poll), for at most `patience`.
-    /// It needs `f + 1` servers, and is never ordered. A client has one poll at a time, so an
-    /// earlier one fails.
+    /// Sends a query that [waits at the servers](crate::application::Application::poll), for at
+    /// most `patience`. It needs `f + 1` servers, and is never ordered. A client has one poll at a
+    /// time, so an earlier one fails.
     pub fn poll(
         &self,
         payload: Vec<u8>,

@@ -44,7 +44,7 @@ impl Space {
     }
 
     /// L5: looks for a lease that this caller may renew. The result is linearizable, and is never
-    /// ordered. See [`StaleRead::Lease`].
+    /// ordered. See `StaleRead::Lease`.
     pub async fn query_lease(&self, number: LeaseId) -> Option<QueryReply> {
         let encode = |_| self.stale_query(StaleRead::Lease(number));
         // Like the answer to `Show`, its answer has nothing to decrypt.

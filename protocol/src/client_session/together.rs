@@ -8,7 +8,7 @@ use crate::messages::ToServer;
 
 impl ClientSession {
     /// Like [`Input::Broadcast`] for each request. It takes them while the session has room, and at
-    /// most [`SIGNED_TOGETHER`]. Returns how many it took.
+    /// most `SIGNED_TOGETHER`. Returns how many it took.
     pub fn broadcast_together(
         &mut self,
         now: Micros,
