@@ -27,7 +27,7 @@ def test_keys_and_values_agree_with_the_command(space: Space) -> None:
 
 
 def test_ranges_span_pages_and_revisions(space: Space) -> None:
-    value = bytes(range(256)) * 200
+    value = bytes(range(256)) * 2000
     revisions = [space.put(("n", n), memoryview(value)) for n in range(8)]
     space.put("name", "")
     assert [entry.value for entry in space.get_prefix("n/")] == [value] * 8
