@@ -27,13 +27,13 @@ def test_keys_and_values_agree_with_the_command(space: Space) -> None:
 
 
 def test_ranges_span_pages_and_revisions(space: Space) -> None:
-    value = bytes(range(256)) * 2000
-    revisions = [space.put(("n", n), memoryview(value)) for n in range(8)]
+    value = bytes(range(256)) * 200
+    revisions = [space.put(("n", n), memoryview(value)) for n in range(70)]
     space.put("name", "")
-    assert [entry.value for entry in space.get_prefix("n/")] == [value] * 8
+    assert [entry.value for entry in space.get_prefix("n/")] == [value] * 70
     assert space.batch(then=[difato.Get(difato.prefix("n/"))]).outcomes[0].more
     [last] = space.get_range(difato.pattern("n/*"), reverse=True, limit=1)
-    assert last.key == "n/int:7"
+    assert last.key == "n/int:69"
     assert space.count(difato.between(("n", 2), ("n", 5))) == 3
     assert space.delete(difato.prefix("n"), limit=2) == 2
     assert space.get(("n", 0)) is None
