@@ -21,7 +21,7 @@
 //!
 //! | module | one job |
 //! |---|---|
-//! | [`host`] | the host itself, without I/O or a clock; what a simulator drives |
+//! | `host` | the host itself, without I/O or a clock; what a simulator drives |
 //! | `admission` | R1 in one function: a frame becomes an admitted record, or is dropped |
 //! | `checkpoints` | section 6: finds the stable checkpoint, for reclaiming |
 //! | `clients` | K2: follows changes of the clients' keys |
@@ -30,7 +30,7 @@
 //! | `recovery` | R6: finds the end of the host's stream after data loss |
 //! | `silence` | R8: how long a peer may be silent |
 //! | `sync_first` | R10: when each record is synced before it leaves |
-//! | [`agent`] | the process: one thread, one epoll loop around [`Host`] |
+//! | `agent` | the process: one thread, one epoll loop around [`Host`] |
 //! | `net` | its links on the trusted network |
 //! | `probes` | R13: which peers run, while a starting host waits for them |
 //! | `files` | creates, reopens or recovers the register files |
@@ -46,13 +46,13 @@
 #![forbid(unsafe_code)]
 
 mod admission;
-pub mod agent;
+mod agent;
 mod checkpoints;
 mod clients;
 mod comparison;
 mod details;
 mod files;
-pub mod host;
+mod host;
 mod limits;
 mod net;
 mod peers;

@@ -70,7 +70,7 @@ pub mod news;
 pub mod oracle;
 pub mod percentile;
 pub mod polls;
-pub mod pool;
+mod pool;
 pub mod queries;
 pub mod reader;
 pub mod replica;

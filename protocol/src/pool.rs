@@ -23,7 +23,7 @@ use crate::messages::OrderMessage;
 
 /// The sender of a copy of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Source {
+pub(crate) enum Source {
     /// Its client itself, with MACs.
     Client(ClientId),
     /// Its client, by its signature.
@@ -42,7 +42,7 @@ impl Source {
 
 /// A copy of a request.
 #[derive(Clone, Debug)]
-pub struct Held {
+pub(crate) struct Held {
     /// The request, with its MAC vector.
     pub message: OrderMessage,
     /// When the copy first arrived.
