@@ -107,7 +107,7 @@ fn a_machine_goes_on_with_a_host_agent_that_was_killed() {
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
 fn a_restart_boots_the_image_that_the_cluster_had() {
     let own = tempfile::tempdir().unwrap();
-    for file in ["vmlinuz", "initramfs", "image.txt", "difato"] {
+    for file in ["vmlinuz", "initramfs", "image.txt", "difato", "guard", "host-agent"] {
         symlink(clean_image().join(file).canonicalize().unwrap(), own.path().join(file)).unwrap();
     }
     let cluster = Machines::up(&["--image", path(own.path()), "--no-guests"]);
