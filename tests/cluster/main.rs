@@ -67,6 +67,7 @@ mod released;
 mod renewals;
 mod retention;
 mod rival;
+mod safe_defaults;
 mod sandbox;
 mod server_move;
 mod server_run;

@@ -1,0 +1,1 @@
+//! A full chat loses no message.

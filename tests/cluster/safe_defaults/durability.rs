@@ -1,0 +1,1 @@
+//! An answered request survives a power failure.

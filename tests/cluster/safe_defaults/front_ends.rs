@@ -1,0 +1,1 @@
+//! A front end serves only those whom the operator has admitted.

@@ -1,0 +1,1 @@
+//! The old plaintext of a space leaves the backups and the servers' files.

@@ -1,0 +1,1 @@
+//! A missing setting never weakens a server.
