@@ -5,10 +5,11 @@
 //! [`log`] does.
 
 use std::fmt::Write as _;
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io;
 use std::io::{BufWriter, ErrorKind, IsTerminal, StdoutLock, Write};
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::PermissionsExt;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, Result};
@@ -184,6 +185,32 @@ pub(crate) fn for_bundle(command: &str) -> Result<BufWriter<File>> {
             "a bundle holds keys and is not for a terminal; add `| ssh MACHINE {command} -`"
         )));
     }
-    let stdout = io::stdout().as_fd().try_clone_to_owned().context("cannot open stdout")?;
-    Ok(BufWriter::new(stdout.into()))
+    make_private()?;
+    Ok(BufWriter::new(stdout_file()?))
+}
+
+/// Gives mode 0600 to the file into which stdout is redirected, if there is one. The shell has
+/// created that file with its own umask, which usually lets all users read it. A command calls
+/// this before it prints a key, and before it gives up the rights of root.
+pub fn make_private() -> Result<()> {
+    let file = stdout_file()?;
+    let metadata = || file.metadata().context("cannot examine stdout");
+    if !metadata()?.is_file() {
+        return Ok(());
+    }
+    // Only the resulting mode counts. Another user's file may be private already, and some file
+    // systems ignore the change without an error.
+    let _ = file.set_permissions(Permissions::from_mode(0o600));
+    if metadata()?.permissions().mode() & 0o077 != 0 {
+        return Err(bad_input(
+            "nothing was written, because other users can open the file that takes the output, \
+             and its mode cannot be changed; create the file with `umask 077`, or use a pipe",
+        ));
+    }
+    Ok(())
+}
+
+/// A second descriptor of stdout, without a buffer.
+pub(crate) fn stdout_file() -> Result<File> {
+    Ok(io::stdout().as_fd().try_clone_to_owned().context("cannot open stdout")?.into())
 }
