@@ -1,7 +1,8 @@
 """`bench/peers --builds OLD NEW`: compares builds of DifATo, and the first one with itself.
 
-Each build runs its own `cluster init`, `cluster up` and `bench`, with its defaults. All clusters
-stay up, and each round runs each load on one after the other.
+Each build runs its own `cluster init`, `cluster up` and `bench`. The broadcast has durability
+`process`, and the coordination service has `disk` and plain spaces. All clusters stay up, and each
+round runs each load on one after the other.
 """
 
 import json
@@ -15,7 +16,7 @@ from typing import NamedTuple, TextIO
 
 import costs
 import tables
-from difato_servers import located
+from difato_servers import located, plain_flags
 from processes import START_TIMEOUT_S, Group, run, stop
 from tables import Result
 
@@ -60,7 +61,10 @@ def start(program: str, application: str, parent: Path) -> Iterator[Running]:
     folder = parent / "cluster"
     # The workloads of the coordination service use four clients.
     clients = 4 if application == "coordination" else 2
-    run(program, "cluster", "init", folder, "--application", application, "--clients", clients)
+    # Releases differ in their defaults, so every build is told the same durability and spaces.
+    mode = plain_flags(program) if application == "coordination" else ["--durability", "process"]
+    flags = ["--application", application, "--clients", clients, *mode]
+    run(program, "cluster", "init", folder, *flags)
 
     def is_up(_: str) -> bool:
         asked = [program, "status", "--dir", str(folder)]

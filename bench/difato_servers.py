@@ -21,6 +21,11 @@ def located(program: str) -> str:
     return str(Path(shutil.which(program) or program).absolute())
 
 
+def plain_flags(program: str) -> list[str]:
+    """What `cluster init` needs for plain spaces. Up to release 0.7.0, that is no flag."""
+    return ["--plain"] if "--plain" in run(program, "cluster", "init", "--help") else []
+
+
 def children(pid: int) -> list[int]:
     """The processes that a process has started."""
     found: list[int] = []
@@ -58,7 +63,7 @@ def native(
         *machines,
         "--f",
         count // 2,
-        *["--encrypted"] * encrypted,
+        *(["--encrypted"] if encrypted else plain_flags(program)),
     )
     if quick:
         settings = folder / "server.toml"

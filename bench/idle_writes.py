@@ -18,7 +18,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 
 # ruff: noqa: E402
-from difato_servers import located
+from difato_servers import located, plain_flags
 from processes import Group, run, stop
 from tables import show
 
@@ -68,7 +68,7 @@ def measure(program: str, seconds: int, stack: ExitStack) -> None:
         process = group.start(program, *words)
         stack.callback(stop, process)
 
-    run(program, "cluster", "init", cluster, "--application", "coordination")
+    run(program, "cluster", "init", cluster, *plain_flags(program))
     disks = [mount_disk(folder / str(i), stack) for i in MEMBERS]
     for i in MEMBERS:
         start("server", "run", "--id", i, "--dir", shutil.copytree(cluster, folder / f"{i}/own"))

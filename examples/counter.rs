@@ -2,8 +2,8 @@
 //! add, and the reply is the new sum.
 //!
 //!     cargo build --example counter
-//!     difato cluster init DIR
-//!     difato cluster up DIR --guest target/debug/examples/counter
+//!     difato cluster init DIR --guest target/debug/examples/counter
+//!     difato cluster up DIR &
 //!     difato send --dir DIR --client 0 --replies 5 37
 
 use std::process::ExitCode;

@@ -24,9 +24,7 @@ start_front() {
 three() { echo "127.0.0.1:$1,127.0.0.1:$(($1 + 1)),127.0.0.1:$(($1 + 2))"; }
 # Starts all processes of the store, with the data that they had. It does not wait for them.
 launch_store() {
-    local kind=--encrypted
-    [[ -z ${plain-} ]] || kind=--application=coordination
-    [[ -d $W/c ]] || must "$DIFATO" cluster init "$W/c" "$kind" \
+    [[ -d $W/c ]] || must "$DIFATO" cluster init "$W/c" ${plain:+--plain} \
         --trusted "$(three $((PORT + 4)))" --payload "$(three $((PORT + 7)))" || return
     start_server 0 && start_server 1 && start_server 2 && start_front 1 && start_front 2
 }

@@ -22,7 +22,7 @@ class ChatTest(CommandTest):
 
     def setUp(self) -> None:
         super().setUp()
-        self.dir = self.cluster("--application", "coordination")
+        self.dir = self.cluster()
         self.chat = ["chat", "--dir", self.dir, "--topic", "incident"]
         self.difato(*self.chat, "init", "rui=1", "ana=2")
 

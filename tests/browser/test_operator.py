@@ -20,7 +20,7 @@ class Operator(BrowserTest):
     def servers(self, *ids):
         """Starts these servers of a new coordination cluster, each by itself."""
         cluster = self.folder / "c"
-        self.difato("cluster", "init", cluster, "--application", "coordination")
+        self.difato("cluster", "init", cluster)
         return cluster, [self.start("server", "run", "--dir", cluster, "--id", id) for id in ids]
 
     def lock(self, cluster, client, name, value, *flags):
@@ -43,7 +43,7 @@ class Operator(BrowserTest):
         self.addCleanup(done.set)
 
     def test_a_quiet_cluster_shows_walls_replacements_rate_and_latency(self):
-        cluster = self.cluster("--f", "2")
+        cluster = self.cluster("--f", "2", "--application", "echo-sized")
         self.open(cluster)
         self.wait_for_text("#detail", "5 of 5 servers are healthy; 2 may fail")
         self.wait_for_text(".wall", "\n".join(["sandbox (enforced)"] * 5))
@@ -56,7 +56,7 @@ class Operator(BrowserTest):
         self.assertNotIn("Try to break it", self.text("body"))
 
     def test_a_wall_is_a_claim_on_another_machine(self):
-        cluster, copy = Path(self.cluster()), self.folder / "copy"
+        cluster, copy = Path(self.cluster("--application", "echo-sized")), self.folder / "copy"
         shutil.copytree(cluster / "keys", copy / "keys")
         shutil.copy(cluster / "cluster.toml", copy)
         self.open(copy)
@@ -91,7 +91,7 @@ class Operator(BrowserTest):
         until("nothing is overdue", lambda: "overdue" not in self.text("main"))
 
     def test_a_client_sees_locks_and_spaces_but_no_other_value(self):
-        cluster = self.cluster("--application", "coordination")
+        cluster = self.cluster("--plain")
         as_admin = ["--dir", cluster, "--client", "0"]
         self.difato("space", "create", "closed", *as_admin, "--add", "0,9", "--read", "0")
         self.lock(cluster, "0", "unseen", "hidden-1", "--space", "closed")
@@ -125,7 +125,7 @@ class Operator(BrowserTest):
         self.assertEqual(self.text("#locks"), "")
 
     def test_a_missing_key_hides_only_its_own_space(self):
-        cluster = self.cluster("--encrypted")
+        cluster = self.cluster()
         Path(cluster, "keys/spaces/etcd.key").unlink()
         self.lock(cluster, "1", "job", "its holder")
         self.open(cluster, "--client", "9")

@@ -21,7 +21,7 @@ class Prometheus(CommandTest):
         self.assertEqual(done.returncode, 0, (done.stdout + done.stderr).decode())
 
     def test_the_metrics_follow_the_conventions(self) -> None:
-        cluster = self.cluster("--application", "coordination")
+        cluster = self.cluster()
         exporter = self.start("exporter", "--dir", cluster, "--listen", "0")
         with urlopen(f"{exporter.url()}/metrics", timeout=PATIENCE) as response:
             metrics = response.read()

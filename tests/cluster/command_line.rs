@@ -100,7 +100,7 @@ fn bench_prints_json_and_leaves_the_cluster_of_the_environment_alone() {
 fn init_takes_host_names_and_suggests_commands_that_can_be_pasted() {
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path().join("it's my \"$HOME\"");
-    let text = difato(["cluster", "init", path(&dir)]).run().done();
+    let text = difato(["cluster", "init", path(&dir), "--application", "log"]).run().done();
     let suggested = Vec::from_iter(text.lines().filter(|line| line.starts_with("  difato ")));
     let script = format!("difato() {{ echo \"$3\"; }}\n{}", suggested.join("\n"));
     assert_eq!(CommandLine::new("sh", ["-c", &script]).run().lines(), [path(&dir); 3]);

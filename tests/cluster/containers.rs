@@ -97,7 +97,8 @@ fn a_user_without_a_name_creates_runs_and_changes_a_cluster_on_a_volume() {
     let servers = folder.description().servers;
     let trusted = Vec::from_iter(servers.iter().map(|it| it.trusted.to_string())).join(",");
     let payload = Vec::from_iter(servers.iter().map(|it| it.payload.to_string())).join(",");
-    command(&format!("cluster init v --trusted {trusted} --payload {payload}")).run().done();
+    let addresses = format!("--trusted {trusted} --payload {payload}");
+    command(&format!("cluster init v --application echo-sized {addresses}")).run().done();
     assert_says(&command("cluster init v").run(), 2, "exists already");
     let names = fs::read_dir(folder.beside().join("v")).unwrap().map(|it| it.unwrap().file_name());
     let is_leftover = |name: &str| name.starts_with('.') && !name.starts_with(".had-");

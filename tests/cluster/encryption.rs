@@ -1,4 +1,4 @@
-//! Tests encrypted spaces (S1 to S9), in clusters that `cluster init --encrypted` has made.
+//! Tests encrypted spaces (S1 to S9), in clusters that `cluster init` has made.
 //!
 //! The scenarios of the commands, the library, the coordinator and the chat also run in encrypted
 //! spaces. Those tests are next to the plain ones, and have `encrypted` in their names.

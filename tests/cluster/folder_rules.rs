@@ -20,7 +20,7 @@ fn script(dir: &Path, lines: &str) -> CommandLine {
 fn with_client(lines: &str) -> String {
     let before = r#"
         install() { $difato client export --dir c --id 1 | $difato client install --dir app - >&2; }
-        $difato cluster init c --application coordination --clients 2 >&2; install"#;
+        $difato cluster init c --clients 2 >&2; install"#;
     script(tempfile::tempdir().unwrap().path(), &format!("{before}\n{lines}")).run().done()
 }
 
@@ -51,7 +51,7 @@ fn a_key_that_is_a_link_stays_one_and_its_target_gets_the_new_key() {
 fn a_migration_does_not_undo_the_change_that_had_the_lock_first() {
     let temp = tempfile::tempdir().unwrap();
     let (dir, paths) = (temp.path(), Paths::new(temp.path().join("c")));
-    let set_up = "$difato cluster init c; sed -i /^guest_keys/d c/cluster.toml";
+    let set_up = "$difato cluster init c --application log; sed -i /^guest_keys/d c/cluster.toml";
     script(dir, set_up).run().done();
     let lock = Flock::lock(File::open(paths.dir()).unwrap(), FlockArg::LockExclusive).unwrap();
     let migrate = script(dir, "exec $difato migrate --dir c").spawn();

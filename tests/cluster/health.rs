@@ -327,7 +327,7 @@ fn a_client_whose_machine_vanished_does_not_keep_its_place() {
     let payload = "10.9.0.1:7001,10.9.0.1:7002,10.9.0.1:7003";
     let trusted = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003";
     let addresses = ["--payload", payload, "--trusted", trusted];
-    difato(["cluster", "init", path(&dir)]).args(addresses).run().done();
+    difato(["cluster", "init", path(&dir), "--application", "log"]).args(addresses).run().done();
     let connections = || {
         let mut asked = servers.command(DIFATO);
         let said = asked.args(["status", "--json", "--dir", path(&dir)]).output().unwrap();
@@ -358,7 +358,7 @@ fn a_server_whose_machine_vanished_is_missed_and_found_again() {
     let addresses = |port| format!("10.9.0.1:{port},10.9.0.1:{},10.9.0.2:{port}", port + 1);
     let (trusted, payload) = (addresses(7001), addresses(7011));
     let init = difato(["cluster", "init", path(&dir), "--trusted", &trusted]);
-    init.args(["--payload", &payload]).run().done();
+    init.args(["--payload", &payload, "--application", "log"]).run().done();
     let mut all = Vec::new();
     for (machine, id) in [(&two, "0"), (&two, "1"), (&one, "2")] {
         for role in ["host-agent", "guest-replica"] {

@@ -129,7 +129,7 @@ impl Site {
 
     /// Creates `c`, and returns what the command has printed.
     fn init(&self) -> String {
-        self.run("difato cluster init c --machines $M0, $M1, $M2, --clients 4 $WALL").done()
+        self.run("difato cluster init c --machines $M0, $M1, $M2, --clients 4 --plain $WALL").done()
     }
 
     /// Installs all servers from the operator's folder `dir`.

@@ -58,7 +58,7 @@ fn assert_no_guest_allows_marks(folder: &Folder) {
 }
 
 #[test]
-fn a_cluster_on_machines_has_durability_disk() {
+fn every_new_cluster_has_durability_disk() {
     let made = |flags: &str| {
         let temp = tempfile::tempdir().unwrap();
         let dir = temp.path().join("c");
@@ -70,7 +70,8 @@ fn a_cluster_on_machines_has_durability_disk() {
     assert_eq!(made("MACHINES --application kv"), Durability::Disk);
     assert_eq!(made("MACHINES --application echo-sized"), Durability::Disk);
     assert_eq!(made("MACHINES --application kv --durability process"), Durability::Process);
-    assert_eq!(made("--application log"), Durability::Process);
+    assert_eq!(made("--application log"), Durability::Disk);
+    assert_eq!(made(""), Durability::Disk);
 }
 
 #[test]

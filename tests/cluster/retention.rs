@@ -44,8 +44,14 @@ fn init_warns_of_a_trial_that_cannot_fit_and_of_the_limits_of_a_snapshot() {
         assert!(said.code == Some(0) && cluster.is_some(), "{said}");
         ["a guest on this machine gets", "no guest can load"].map(|it| said.stderr.contains(it))
     };
-    assert_eq!(warnings("--retain-messages 100 --retain-bytes 1MiB"), [false, false]);
-    assert_eq!(warnings("--retain-messages 100M --retain-bytes 90TiB"), [true, true]);
+    assert_eq!(
+        warnings("--application log --retain-messages 100 --retain-bytes 1MiB"),
+        [false, false]
+    );
+    assert_eq!(
+        warnings("--application log --retain-messages 100M --retain-bytes 90TiB"),
+        [true, true]
+    );
     let elsewhere =
         "--application log --machines 10.0.0.1,10.0.0.2,10.0.0.3 --retain-messages 120M";
     assert_eq!(warnings(elsewhere), [false, true]);
@@ -54,7 +60,7 @@ fn init_warns_of_a_trial_that_cannot_fit_and_of_the_limits_of_a_snapshot() {
 #[test]
 fn init_refuses_a_retention_that_makes_no_sense() {
     for (flags, why) in [
-        ("--application coordination --retain-bytes 1GiB", "nobody can listen"),
+        ("--retain-bytes 1GiB", "nobody can listen"),
         ("--machines 10.0.0.1,10.0.0.2,10.0.0.3 --retain-messages 5M", "--application log"),
         ("--retain-messages 0", "above 0"),
         ("--retain-bytes 1h", "such as 64MiB"),

@@ -154,7 +154,7 @@ impl Site {
 fn install(rejuvenate: Option<Duration>) -> [Machine; 3] {
     let addresses = [0, 1, 2].map(network::address).join(",");
     // The default would not fit their disks.
-    let flags = format!("--encrypted --capacity 512MiB {}", wall::flag());
+    let flags = format!("--capacity 512MiB {}", wall::flag());
     shell(&format!("./difato cluster init c --machines {addresses} {flags}"));
     shell(concat!(
         "cc -shared -fPIC -o slow.so '",

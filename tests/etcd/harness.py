@@ -18,8 +18,10 @@ from framework.ports import free_ports
 HOST = "127.0.0.1"
 PATIENCE_S = 60
 REAL_ETCD = "DIFATO_DIR" not in os.environ
-# The flags of `cluster init` and `space create`. `.ci/etcd --plain` sets the variable.
-ENCRYPTED = () if os.environ.get("PLAIN") else ("--encrypted",)
+# `.ci/etcd --plain` sets the variable.
+ENCRYPTED = not os.environ.get("PLAIN")
+# The flag of `cluster init` and `space create`.
+KIND = "--encrypted" if ENCRYPTED else "--plain"
 # Each suite stores this value, and run.py then searches the servers for it.
 MARKER = "a-value-that-only-clients-may-know"
 
@@ -37,7 +39,7 @@ def run(*command, stdin="", fails=False):
 
 
 def create_space(name, *flags):
-    run(os.environ["DIFATO"], "space", "create", name, "--client=0", *ENCRYPTED, *flags)
+    run(os.environ["DIFATO"], "space", "create", name, "--client=0", KIND, *flags)
 
 
 class Process(subprocess.Popen):

@@ -105,8 +105,7 @@ def time_difato(difato, folder, file, encrypted):
     cluster = folder / "cluster"
     with ExitStack() as stack:
         stack.callback(shutil.rmtree, cluster, ignore_errors=True)
-        kind = "--encrypted" if encrypted else "--application=coordination"
-        run(difato, "cluster", "init", cluster, kind)
+        run(difato, "cluster", "init", cluster, *([] if encrypted else ["--plain"]))
         for server in "012":
             for role in "host-agent", "guest-replica":
                 start(

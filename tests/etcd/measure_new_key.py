@@ -147,7 +147,7 @@ def export(difato: str, folder: Path) -> None:
 
 def start_all(stack: ExitStack, difato: str, folder: Path) -> int:
     """Returns the port of the front end."""
-    run(difato, "cluster", "init", folder / "c", "--encrypted")
+    run(difato, "cluster", "init", folder / "c")
     for server in "012":
         for role in "host-agent", "guest-replica":
             command = [difato, role, f"--dir={folder}/c", "--id", server]

@@ -13,7 +13,7 @@ import time
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from harness import ENCRYPTED, MARKER, create_space, run, until
+from harness import ENCRYPTED, KIND, MARKER, create_space, run, until
 
 # A hundred seeds of the suite differential take longer.
 TIMEOUT_S = 3600 if "DIFFERENTIAL_SEEDS" in os.environ else 600
@@ -42,8 +42,7 @@ def start_cluster(stack, folder, spaces):
     """Starts three servers and returns their processes. With a faulty build, one guest lies."""
     difato, faulty = os.environ["DIFATO"], os.environ.get("DIFATO_FAULTY")
     os.environ["DIFATO_DIR"] = cluster = str(folder / "cluster")
-    run(difato, "cluster", "init", cluster, "--application=coordination", "--durability=process",
-        *ENCRYPTED)
+    run(difato, "cluster", "init", cluster, "--durability=process", KIND)
     servers = []
     for server in "012":
         for role in "host-agent", "guest-replica":

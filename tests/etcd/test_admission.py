@@ -15,7 +15,7 @@ from pathlib import Path
 import grpc
 from etcd3 import etcdrpc as rpc
 from frames import END_STREAM, Call, connect
-from harness import ENCRYPTED, PATIENCE_S, Process, run, until
+from harness import KIND, PATIENCE_S, Process, run, until
 from single import Single, front_end, only_difato, request
 from test_monitoring import scrape
 
@@ -335,7 +335,7 @@ class BadDays(Clients):
         library = self.folder / "slow.so"
         source = Path(__file__).resolve().parents[1] / "cluster/slow_disks.c"
         run("cc", "-shared", "-fPIC", source, "-o", library)
-        run(difato, "cluster", "init", cluster, "--application=coordination", *ENCRYPTED)
+        run(difato, "cluster", "init", cluster, KIND)
         slow = os.environ | {"LD_PRELOAD": str(library), "SLOW_DISK": f"{self.folder}/"}
         self.processes = []
         for server in "012":

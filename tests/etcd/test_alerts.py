@@ -16,7 +16,7 @@ from pathlib import Path
 from urllib.parse import urlencode
 
 from callers import Caller, Endpoint, Refused
-from harness import ENCRYPTED, HOST, REAL_ETCD, Process, free_ports, run, until
+from harness import ENCRYPTED, HOST, KIND, REAL_ETCD, Process, free_ports, run, until
 from single import request
 
 RULES = Path(__file__).with_name("alerts.yml")
@@ -30,11 +30,10 @@ class Alerts(unittest.TestCase):
     def setUpClass(cls):
         cls.folder = Path(tempfile.mkdtemp())
         cls.cluster = cls.folder / "cluster"
-        flags = "--application=coordination", "--durability=process", *ENCRYPTED
-        run(os.environ["DIFATO"], "cluster", "init", cls.cluster, *flags)
+        run(os.environ["DIFATO"], "cluster", "init", cls.cluster, "--durability=process", KIND)
         cls.hosts = [cls.start_server("host-agent", server) for server in range(3)]
         cls.guests = [cls.start_server("guest-replica", server) for server in range(3)]
-        cls.difato("space", "create", "alerts", "--client=0", *ENCRYPTED)
+        cls.difato("space", "create", "alerts", "--client=0", KIND)
         cls.fronts = [cls.start_front_end(f"front-{it}") for it in range(2)]
         cls.caller = Caller(cls.fronts[0])
         cls.start_prometheus()

@@ -79,7 +79,7 @@ class Answers(unittest.TestCase):
     def setUpClass(cls):
         folder = cls.enterClassContext(tempfile.TemporaryDirectory()) + "/c"
         cls.enterClassContext(mock.patch.dict(os.environ, DIFATO_DIR=folder))
-        difato("cluster", "init", folder, "--encrypted", "--durability=process")
+        difato("cluster", "init", folder, "--durability=process")
 
         def start(role, server):
             command = os.environ["DIFATO"], role, "--dir", folder, "--id", server

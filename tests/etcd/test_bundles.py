@@ -65,7 +65,7 @@ class OwnCluster(Accounts):
         """Starts three servers and a front end. A guest can lie only in a faulty build."""
         folder = Path(self.enterContext(tempfile.TemporaryDirectory())) / "c"
         self.enterContext(mock.patch.dict(os.environ, DIFATO_DIR=str(folder)))
-        difato("cluster", "init", folder, "--encrypted", "--durability=process")
+        difato("cluster", "init", folder, "--durability=process")
         correct = [os.environ["DIFATO"]]
         guests = [correct] * 3
         if lies and (faulty := os.environ.get("DIFATO_FAULTY")):

@@ -52,7 +52,7 @@ class Feeds(Accounts):
         """Starts three servers and three front ends. Guest 1 is the first to be asked for bytes."""
         folder = Path(self.enterContext(tempfile.TemporaryDirectory())) / "c"
         self.enterContext(mock.patch.dict(os.environ, DIFATO_DIR=str(folder)))
-        difato("cluster", "init", folder, "--encrypted", *flags)
+        difato("cluster", "init", folder, *flags)
         self.servers = []
         for server in range(3):
             guest = [os.environ["DIFATO"]]

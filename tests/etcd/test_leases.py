@@ -121,7 +121,7 @@ class OwnCluster(Accounts):
         super().setUp()
         folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.enterContext(mock.patch.dict(os.environ, DIFATO_DIR=str(folder / "c")))
-        difato("cluster", "init", folder / "c", "--f=0", "--encrypted")
+        difato("cluster", "init", folder / "c", "--f=0")
         for role in "host-agent", "guest-replica":
             self.guest = self.launch(os.environ["DIFATO"], role, "--dir", folder / "c", "--id=0")
         self.a = self.serve("etcd")

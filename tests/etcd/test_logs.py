@@ -47,7 +47,7 @@ class Logs(Accounts):
         until(says)
 
     def test_one_search_follows_a_request_from_its_call_to_its_reply(self):
-        self.start_servers("--encrypted", "--durability=disk", level="debug")
+        self.start_servers(level="debug")
         front = self.serve("etcd", "--log-level=debug")
         self.root = Caller(front)
         self.enable()
@@ -70,7 +70,7 @@ class Logs(Accounts):
     def test_a_delayed_request_is_followed_behind_the_sandbox(self):
         folder = Path(self.enterContext(tempfile.TemporaryDirectory())) / "c"
         self.enterContext(mock.patch.dict(os.environ, DIFATO_DIR=str(folder)))
-        difato("cluster", "init", folder, "--encrypted")
+        difato("cluster", "init", folder)
         settings = folder / "cluster.toml"
         settings.write_text(settings.read_text().replace("client_rate = 0", "client_rate = 5"))
         server = "env", "DIFATO_LOG=debug", os.environ["DIFATO"], "server", "run", "--dir", folder
@@ -93,7 +93,7 @@ class Logs(Accounts):
             self.assert_says(log.read_text, tag, "(admitted|copied) record")
 
     def test_a_request_that_comes_again_is_logged_as_dropped(self):
-        self.start_servers("--encrypted", level="debug")
+        self.start_servers(level="debug")
         front = self.serve("etcd", "--log-level=debug")
         # Without an answer, the front end sends its request again and again.
         hosts = [host for host, _ in self.processes[1:]]
@@ -109,7 +109,7 @@ class Logs(Accounts):
                     host.send_signal(signal.SIGCONT)
 
     def test_plain_values_stay_out_of_the_trace_and_a_held_reply_is_named(self):
-        self.start_servers("--application=coordination", "--durability=disk", level="trace")
+        self.start_servers("--plain", level="trace")
         with mock.patch.dict(os.environ, DIFATO_LOG="trace"):
             front = self.serve("default")
 
@@ -162,7 +162,7 @@ class Logs(Accounts):
         source = Path(__file__).parents[2] / "bench/slow_syncs.c"
         run("cc", "-pthread", "-o", folder / "slow_syncs", source)
         slow_syncs = folder / "slow_syncs", folder / "slow", "500"
-        self.start_servers("--encrypted", "--durability=disk", around_host=slow_syncs)
+        self.start_servers(around_host=slow_syncs)
         front = self.serve("etcd")
         (folder / "slow").touch()
         cause = r"for a server's disk \(server \d reports a recent sync of \d+ ms\)"
@@ -180,7 +180,7 @@ class Logs(Accounts):
         self.slow_line(other, "for the network", Caller(other).AuthStatus)
 
     def test_an_outage_is_named_although_it_is_over(self):
-        self.start_servers("--encrypted")
+        self.start_servers()
         for part in range(2):
             front = self.serve("etcd")
             stopped = [server[part] for server in self.processes[1:]]

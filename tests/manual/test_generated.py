@@ -12,7 +12,7 @@ from test_examples import run
 # A metric shows its labels only once it has a value. So this makes a call, a check and a refusal.
 SCRAPE = """
 export DIFATO_DIR=/tmp/c
-difato cluster init --encrypted
+difato cluster init
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=a -keyout k -out c
 difato cluster up &
 difato exporter &

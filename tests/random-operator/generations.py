@@ -51,7 +51,7 @@ def start_cluster(world: World) -> None:
     trusted = ",".join(server.trusted for server in world.servers)
     payload = ",".join(server.payload for server in world.servers)
     operator.must(
-        f"difato cluster init c --encrypted --clients {FIRST_CLIENTS} --capacity 64MiB "
+        f"difato cluster init c --clients {FIRST_CLIENTS} --capacity 64MiB "
         f"--trusted {trusted} --payload {payload}"
     )
     early = world.apps[0]

@@ -43,7 +43,7 @@ def set_up(world: TeamWorld) -> None:
     trusted = ",".join(server.trusted for server in world.servers)
     payload = ",".join(server.payload for server in world.servers)
     first.must(
-        "difato cluster init c --encrypted --clients 3 --capacity 64MiB "
+        "difato cluster init c --clients 3 --capacity 64MiB "
         f"--trusted {trusted} --payload {payload}"
     )
     with world.access.paused():

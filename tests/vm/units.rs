@@ -86,7 +86,12 @@ fn the_units_start_the_hosts_programs() {
     let host = upgraded(&clean_image());
     let cluster = host.path().join("cluster");
     let difato = host.path().join("usr/lib/difato/difato");
-    let init = Command::new(difato).args(["cluster", "init"]).arg(&cluster).output().unwrap();
+    let init = Command::new(difato)
+        .args(["cluster", "init"])
+        .arg(&cluster)
+        .arg("--application=echo-sized")
+        .output()
+        .unwrap();
     assert!(init.status.success(), "{init:?}");
     let commands = commands();
     for (program, words) in [

@@ -122,7 +122,7 @@ fn other_application(paths: &Paths, cluster: &Cluster) -> ConfigError {
     } else if !cluster.sealing_keys.is_empty() {
         format!("it was made for that service, so set application = \"coordination\" in {file}")
     } else if application::by_name(name).is_some() {
-        "create one with `difato cluster init DIR --application coordination`".to_owned()
+        "create one with `difato cluster init DIR`".to_owned()
     } else {
         format!("check the spelling of `application` in {file}, or name another cluster's folder")
     };

@@ -48,7 +48,7 @@
 //!
 //! ```text
 //! export DIFATO_DIR=cluster
-//! difato cluster init --encrypted
+//! difato cluster init
 //! difato cluster up &
 //! ```
 //!

@@ -27,8 +27,7 @@ class Difato:
         self._encrypted = encrypted
         self._folder = workspace.folder / "difato"
         self._front_ends: dict[int, Process] = {}
-        init = ["cluster", "init", str(self._folder), "--application", "coordination"]
-        workspace.run([workspace.tools.difato, *init])
+        workspace.run([workspace.tools.difato, "cluster", "init", str(self._folder)])
         self._hosts = [
             workspace.start(f"host-{server}", self._command(f"host-agent --id {server}"))
             for server in SERVERS

@@ -15,7 +15,7 @@ class Cluster:
         self.processes = processes
         self.difato = difato
         self.folder = processes.folder / "difato"
-        processes.run([difato, "cluster", "init", str(self.folder), "--application=coordination"])
+        processes.run([difato, "cluster", "init", str(self.folder)])
         for server in SERVERS:
             self._start(difato, "host-agent", server)
         self._guests = [self._start(difato, "guest-replica", server) for server in SERVERS]

@@ -72,6 +72,6 @@ fn a_revocation_names_the_steps_to_a_new_key() {
 fn servers_that_never_ran_in_a_folder_lack_no_tags() {
     let scratch = tempfile::tempdir().unwrap();
     let operator = User { dir: scratch.path().join("c") };
-    operator.script("difato cluster init c").done();
+    operator.script("difato cluster init c --application log").done();
     assert_eq!(operator.script("difato migrate --check --dir c").done(), "c needs no migration.\n");
 }

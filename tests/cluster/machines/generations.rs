@@ -62,7 +62,7 @@ impl Fleet {
     /// Three servers from `cluster init` and `server export`. The folder `app` has clients 1 and 2.
     fn running() -> Fleet {
         let fleet = Fleet::new();
-        fleet.init("--machines $M0,$M1,$M2");
+        fleet.init("--machines $M0,$M1,$M2 --plain");
         fleet.install(3);
         fleet.run("difato client export --dir c --id 1-2 | difato client install - --dir app");
         fleet.run("difato put --dir app greeting hello");

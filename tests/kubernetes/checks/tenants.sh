@@ -38,7 +38,7 @@ check_tenants() {
     local n other
     crash "${!pid[@]}"
     rm -rf "$W/c" "$W"/m[123]
-    [[ $store == etcd ]] || must "$DIFATO" cluster init "$W/c" --encrypted \
+    [[ $store == etcd ]] || must "$DIFATO" cluster init "$W/c" \
         --trusted "$(three $((PORT + 4)))" --payload "$(three $((PORT + 7)))" || return
     start_store && add_user root || return
     for n in 1 2; do

@@ -1,4 +1,4 @@
-//! Runs with all that `difato cluster init --application coordination` switches on. A generator
+//! Runs with all that `difato cluster init` switches on. A generator
 //! goes in, and a plan comes out. After the run, this module counts what was used of each default.
 //!
 //! | default | where |

@@ -17,7 +17,7 @@ impl Fleet {
     /// One server with encrypted spaces, and the saved keys.
     fn encrypted() -> Fleet {
         let fleet = Fleet::new();
-        fleet.init("--f 0 --machines $M0 --encrypted");
+        fleet.init("--f 0 --machines $M0");
         fleet.change("");
         fleet.run("difato cluster save-keys --dir c cluster.keys; difato put --dir c k swordfish");
         fleet
@@ -117,7 +117,7 @@ fn g9_a_restore_with_outdated_saved_keys_names_and_blocks_the_spaces_without_a_k
 #[test]
 fn g9_a_backup_without_any_request_has_its_encrypted_spaces() {
     let fleet = Fleet::new();
-    fleet.init("--f 0 --machines $M0 --encrypted");
+    fleet.init("--f 0 --machines $M0");
     fleet.change("");
     let said = fleet.run("difato backup --dir c --ssh empty; difato restore empty --dir new");
     assert!(said.contains("No key here opens the encrypted spaces default, etcd,"), "{said}");

@@ -10,7 +10,7 @@ impl Fleet {
         let fleet = Fleet::new();
         // These machines have no user for a front end, so this answers in its place.
         fleet.site.hook(r#"case $command in *runuser*) echo '"needs_restart"'; exit; esac"#);
-        fleet.init("--machines $M0,$M1,$M2 --encrypted");
+        fleet.init("--machines $M0,$M1,$M2");
         fleet.ends_with("difato client setup --dir c a", 2, "not set up yet");
         fleet.change("");
         fleet.run(&format!("difato client setup --dir c a; {SAVE}; ssh a difato put k v"));

@@ -21,7 +21,7 @@ const ON_FIRST: &str = "difato server backup --dir $M0";
 
 fn started() -> Fleet {
     let fleet = Fleet::new();
-    fleet.init("--machines $M0,$M1,$M2 --capacity 64MiB");
+    fleet.init("--machines $M0,$M1,$M2 --capacity 64MiB --plain");
     fleet.install(3);
     fleet
 }

@@ -24,7 +24,7 @@ impl Fleet {
     /// One server in its second generation, whose state is only on its guest's disk.
     fn with_a_snapshot() -> Fleet {
         let fleet = Fleet::new();
-        fleet.init("--f 0 --machines $M0 --encrypted");
+        fleet.init("--f 0 --machines $M0");
         fleet.change("");
         fleet.run("difato put --dir c greeting hello");
         fleet.change("");

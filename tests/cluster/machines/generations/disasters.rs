@@ -16,7 +16,7 @@ impl Fleet {
     /// As the manual does it. Client 1 is on the machine `app`, and has a secret.
     fn set_up() -> Fleet {
         let fleet = Fleet::new();
-        fleet.init("--machines $M0,$M1,$M2");
+        fleet.init("--machines $M0,$M1,$M2 --plain");
         let early = fleet.try_run("difato cluster save-keys --dir c cluster.keys");
         assert_refused(&early, 2, "not set up yet");
         let said = fleet.change("");
@@ -97,7 +97,7 @@ fn outdated_saved_keys_and_a_backup_restore_everything_and_no_host_gets_a_client
 fn the_saved_keys_bring_encrypted_spaces_back_and_no_host_gets_their_keys() {
     let fleet = Fleet::new();
     fleet.site.hook(r#"command="tee -a sent | $command""#);
-    fleet.init("--machines $M0,$M1,$M2 --encrypted");
+    fleet.init("--machines $M0,$M1,$M2");
     fleet.change("");
     fleet.run(
         "difato cluster save-keys --dir c cluster.keys; difato put --dir c password swordfish
@@ -121,7 +121,7 @@ fn the_saved_keys_bring_encrypted_spaces_back_and_no_host_gets_their_keys() {
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn each_command_finishes_after_a_kill_at_any_step() {
     let fleet = Fleet::new();
-    fleet.init("--machines $M0,$M1,$M2");
+    fleet.init("--machines $M0,$M1,$M2 --plain");
     let steps = ["--version", "server prepare", "server switch", "server finish"];
     fleet.finish_despite_kills("difato cluster change --dir c --yes", &steps);
     fleet.run("difato cluster save-keys --dir c cluster.keys; difato put --dir c greeting hello");
@@ -186,7 +186,7 @@ fn a_machine_moves_with_one_command_even_if_the_folder_is_lost_and_the_saved_key
 #[test]
 fn a_note_and_a_backup_restore_everything() {
     let fleet = Fleet::new();
-    fleet.init("--machines $M0,$M1,$M2 --encrypted");
+    fleet.init("--machines $M0,$M1,$M2");
     fleet.change("");
     fleet.run(
         r"difato put --dir c --client 1 --secret password swordfish
@@ -208,7 +208,7 @@ fn a_note_and_a_backup_restore_everything() {
 #[test]
 fn a_bundle_from_before_the_set_up_gets_advice_that_helps() {
     let fleet = Fleet::new();
-    fleet.init("--machines $M0,$M1,$M2 --encrypted");
+    fleet.init("--machines $M0,$M1,$M2");
     let said = fleet.try_run("difato client export --dir c --id 1 >early");
     assert!(said.stderr.contains("if this cluster's servers do not run yet"), "{said}");
     assert!(said.stderr.contains("export this bundle again afterwards"), "{said}");
@@ -257,7 +257,7 @@ fn no_host_chooses_the_keys_that_clients_trust_after_a_restore() {
     let fleet = Fleet::running();
     fleet.run(
         "difato client add --dir c --ssh
-         difato cluster init d --clients 4 --application coordination; difato client add --dir d",
+         difato cluster init d --clients 4 --plain; difato client add --dir d",
     );
     let (ours, theirs) = (fleet.cluster("c"), fleet.cluster("d"));
     let keys = |it: &super::Cluster| [&it.sealing_keys[..], &[it.admin_key().unwrap()]].concat();

@@ -136,7 +136,8 @@ fn f11_a_revocation_that_misses_a_host_says_so_first_until_that_ends() {
 fn f11_a_trial_cluster_gets_no_ssh() {
     let site = Site::new();
     site.log_ssh();
-    let said = site.run("difato cluster init c --clients 4 $WALL; difato client revoke --dir c 1");
+    let said =
+        site.run("difato cluster init c --clients 4 --plain $WALL; difato client revoke --dir c 1");
     assert!(said.code == Some(0) && !said.stderr.contains("not yet in force"), "{said}");
     // Nor does it from a copy of its folder, which cannot tell what the hosts have.
     let said = site.run("cp -a c d; rm -r d/registers; difato client revoke --dir d 2");

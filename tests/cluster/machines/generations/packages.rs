@@ -55,7 +55,7 @@ impl Fleet {
     /// The same with three servers, and with the listed machine `a`.
     fn awaiting_package() -> Fleet {
         let fleet = Fleet::with_package();
-        fleet.init("--machines $M0,$M1,$M2");
+        fleet.init("--machines $M0,$M1,$M2 --plain");
         fleet.change("");
         fleet.run("difato client setup --dir c a");
         fleet
@@ -196,7 +196,7 @@ fn a_client_machine_that_cannot_be_checked_keeps_its_package_and_holds_up_no_oth
 #[test]
 fn no_package_is_installed_until_the_last_upgrade_is_known_to_be_finished() {
     let fleet = Fleet::with_package();
-    fleet.init("--machines $M0,$M1,$M2");
+    fleet.init("--machines $M0,$M1,$M2 --plain");
     begin_at_level(&fleet.site.file("c"), 4);
     let (for_ansible, for_new) = ("server check-upgrade", "server check-upgrade --new-machine");
     fleet.run(&format!("difato {for_new} --dir c"));

@@ -20,7 +20,7 @@ impl Fleet {
     /// of that time in `old.keys`, and the folder `old` from them.
     fn with_thief() -> Fleet {
         let fleet = Fleet::new();
-        fleet.init("--f 0 --machines $M0 --encrypted");
+        fleet.init("--f 0 --machines $M0");
         fleet.change("");
         fleet.run(
             "difato client setup --dir c a; difato put --dir c k v
@@ -179,7 +179,7 @@ fn g9_after_older_clients_the_status_demands_new_keys_in_every_folder_until_they
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn g9_the_note_of_a_restore_reaches_a_folder_that_has_no_space_keys() {
     let fleet = Fleet::new();
-    fleet.init("--f 0 --machines $M0");
+    fleet.init("--f 0 --machines $M0 --plain");
     fleet.change("");
     fleet.run(
         "difato cluster save-keys --dir c cluster.keys; cp cluster.keys old.keys; cp -a c d

@@ -19,7 +19,7 @@ const CHANGES: [(&str, usize); 3] =
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
     let fleet = Fleet::new();
-    fleet.init("--machines $M0,$M1,$M2");
+    fleet.init("--machines $M0,$M1,$M2 --plain");
     // G9: the keys that `init` has made for the servers are never used.
     assert!(fleet.change("").contains("has never run"));
     // From here on, the operator's folder is that of a cluster in the quick mode.

@@ -25,7 +25,7 @@ fn settings(fleet: &Fleet) -> Value {
 #[test]
 fn the_set_up_and_a_move_fit_the_smallest_machine() {
     let fleet = Fleet::new();
-    fleet.init("--machines $M0,$M1,$M2");
+    fleet.init("--machines $M0,$M1,$M2 --plain");
     fleet.run("difato client export --dir c --id 1 --to app");
     edit_offer(&fleet, 1, "s/:.*/: 1900 2048/");
     let said = fleet.change("");
@@ -50,7 +50,7 @@ fn the_set_up_and_a_move_fit_the_smallest_machine() {
 #[test]
 fn a_slightly_smaller_disk_changes_nothing_and_gets_no_warning() {
     let fleet = Fleet::new();
-    fleet.init("--machines $M0,$M1,$M2");
+    fleet.init("--machines $M0,$M1,$M2 --plain");
     edit_offer(&fleet, 1, "s/:.*/: 8192 3072/");
     fleet.change("");
     let before = capacity_mib(&fleet);
@@ -91,7 +91,7 @@ fn limit_memory(fleet: &Fleet, size: &str) {
 fn bundles_by_hand_are_fitted_but_not_on_the_word_of_one_guest() {
     for (small, is_lowered) in [(1, false), (2, true)] {
         let fleet = Fleet::new();
-        fleet.init("--machines $M0,$M1,$M2");
+        fleet.init("--machines $M0,$M1,$M2 --plain");
         for id in 0..3 {
             limit_memory(&fleet, if id < small { "400MiB" } else { "2GiB" });
             fleet.run(&format!(
@@ -133,7 +133,7 @@ fn survives_overwrites(fleet: &Fleet, up: &Running) -> bool {
     })
 }
 
-const INIT_TRIAL: &str = "difato cluster init c --application coordination --durability process";
+const INIT_TRIAL: &str = "difato cluster init c --plain --durability process";
 
 #[test]
 #[ignore = "takes 15 s or more: .ci/run slow"]
@@ -161,7 +161,7 @@ fn the_same_overwrites_crash_guests_under_a_chosen_capacity_that_is_too_large() 
 #[test]
 fn the_set_up_keeps_a_given_capacity_and_warns_of_a_small_host() {
     let fleet = Fleet::new();
-    fleet.init("--machines $M0,$M1,$M2 --capacity 1GiB");
+    fleet.init("--machines $M0,$M1,$M2 --capacity 1GiB --plain");
     edit_offer(&fleet, 1, "s/:.*/: 1900 2048/");
     let said = fleet.try_run("difato cluster change --dir c");
     assert!(said.stdout.contains("is 1024MiB.") && said.stderr.contains("has 1900MiB"), "{said}");
@@ -171,11 +171,11 @@ fn the_set_up_keeps_a_given_capacity_and_warns_of_a_small_host() {
 #[ignore = "needs namespaces: .ci/run privileged"]
 fn a_trial_fits_a_small_disk_and_an_install_prints_the_line_to_type() {
     let fleet = Fleet::new();
-    fleet.init("--machines $M0,$M1,$M2 --capacity 1GiB");
+    fleet.init("--machines $M0,$M1,$M2 --capacity 1GiB --plain");
     let said = fleet.try_run(
         "mkdir small; cp -a c copy; unshare -rm sh -ec '
              mount -t tmpfs -o size=2g none small
-             difato cluster init small/trial --application coordination
+             difato cluster init small/trial --plain
              difato server export --dir copy --id 0 | difato server install - --dir small/0'",
     );
     assert!(said.code == Some(0) && said.stdout.contains("MiB, chosen for this"), "{said}");
@@ -200,7 +200,7 @@ fn the_set_up_warns_of_a_host_that_is_too_small_for_the_retained_messages() {
 #[test]
 fn the_size_of_a_small_host_is_kept_until_the_servers_run() {
     let fleet = Fleet::new();
-    fleet.init("--machines $M0,$M1,$M2");
+    fleet.init("--machines $M0,$M1,$M2 --plain");
     let early = fleet.try_run("difato cluster fit --dir c --at-most 128MiB --timeout 0.1");
     assert_eq!(early.code, Some(1), "{early}");
     fleet.install(3);
@@ -210,7 +210,7 @@ fn the_size_of_a_small_host_is_kept_until_the_servers_run() {
 #[test]
 fn the_operator_can_choose_the_first_capacity() {
     let fleet = Fleet::new();
-    fleet.init("--machines $M0,$M1,$M2");
+    fleet.init("--machines $M0,$M1,$M2 --plain");
     edit_offer(&fleet, 1, "s/: [0-9]*/: 600/");
     fleet.change("");
     assert_eq!(settings(&fleet)["capacity_bytes"], 96 << 20);

@@ -137,7 +137,7 @@ fn a_cluster_of_937869b_gets_new_keys_by_the_documented_steps() {
 #[test]
 fn an_offer_from_before_0_7_0_is_refused_and_ours_has_all_that_0_7_0_looks_for() {
     let fleet = Fleet::new();
-    fleet.init("--f 0 --machines $M0");
+    fleet.init("--f 0 --machines $M0 --plain");
     fleet.run("difato server prepare --dir $M0 --trusted $M0:7000 --payload $M0:7001 >0.pub");
     let offer = fleet.site.read("0.pub");
     assert!(offer.contains("\n# Has the file one-sync: true\n"), "{offer}");

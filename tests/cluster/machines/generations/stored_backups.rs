@@ -8,7 +8,7 @@ const PUT_BACK: &str = "difato put-back k --dir c --overwrite --yes --backup-bef
 #[test]
 fn the_hosts_backups_are_listed_and_put_back_takes_the_last_usable_one_up_to_a_time() {
     let fleet = Fleet::new();
-    fleet.init("--machines $M0,$M1,$M2 --encrypted --capacity 64MiB");
+    fleet.init("--machines $M0,$M1,$M2 --capacity 64MiB");
     fleet.ends_with(LIST, 2, "not set up");
     fleet.install(3);
     assert!(fleet.run(LIST).contains("No backup was found"));

@@ -48,10 +48,14 @@ impl Role {
 /// The settings for a new cluster.
 pub struct Builder {
     program: &'static str,
-    f: usize,
-    application: &'static str,
+    /// `None` leaves the choice to `cluster init`, here and in the next two fields.
+    f: Option<usize>,
+    application: Option<&'static str>,
+    clients: Option<u32>,
+    /// Whether the cluster gives up safety that most tests do not need. See [`Builder::new`].
+    is_weak: bool,
+    is_encrypted: bool,
     settings: Vec<(&'static str, String)>,
-    clients: u32,
     guest: Option<Program>,
     old_limits: bool,
     /// The level at which the coordination service begins, unless it is the highest.
@@ -64,23 +68,41 @@ pub struct Builder {
 pub type Program = fn(&Path, u16) -> Command;
 
 impl Builder {
-    /// Three servers and four clients. `program` is the path of `difato`, which only the tests of
+    /// Three servers and four clients of `echo-sized`. Spaces are plain, and only the coordination
+    /// service has durability `disk`. `program` is the path of `difato`, which only the tests of
     /// its own package know.
     pub fn new(program: &'static str) -> Builder {
-        let settings = vec![("ring_bytes", RING_BYTES.to_string())];
-        let application = "echo-sized";
-        let (guest, old_limits, flags) = (None, false, Vec::new());
+        Builder {
+            f: Some(1),
+            application: Some("echo-sized"),
+            clients: Some(4),
+            is_weak: true,
+            settings: vec![("ring_bytes", RING_BYTES.to_string())],
+            ..Builder::without_flags(program)
+        }
+    }
+
+    /// What a user gets: `cluster init` has only addresses, and the flags that other methods add.
+    pub fn without_flags(program: &'static str) -> Builder {
         Builder {
             program,
-            f: 1,
-            application,
-            settings,
-            clients: 4,
-            guest,
-            old_limits,
+            f: None,
+            application: None,
+            clients: None,
+            is_weak: false,
+            is_encrypted: false,
+            settings: Vec::new(),
+            guest: None,
+            old_limits: false,
             level: None,
-            flags,
+            flags: Vec::new(),
         }
+    }
+
+    /// Adds a flag of `cluster init`, such as `--retain-messages=5`.
+    pub fn flag(mut self, flag: &str) -> Builder {
+        self.flags.push(flag.to_owned());
+        self
     }
 
     /// Lets the coordination service begin at level 0, and with the small limits of release 0.2.
@@ -103,13 +125,13 @@ impl Builder {
 
     /// Encrypts the first spaces of the coordination service.
     pub fn encrypted(mut self) -> Builder {
-        self.flags.push("--encrypted".to_owned());
+        self.is_encrypted = true;
         self
     }
 
     /// Sets the number of clients.
     pub fn clients(mut self, clients: u32) -> Builder {
-        self.clients = clients;
+        self.clients = Some(clients);
         self
     }
 
@@ -121,14 +143,14 @@ impl Builder {
 
     /// `2f + 1` servers.
     pub fn f(mut self, f: usize) -> Builder {
-        self.f = f;
+        self.f = Some(f);
         self
     }
 
     /// Sets the application.
     pub fn application(mut self, name: &'static str) -> Builder {
-        self.application = name;
-        if name == "coordination" {
+        self.application = Some(name);
+        if self.is_weak && name == "coordination" {
             // A ring must hold eight of its largest requests.
             self.settings[0].1 = (4 * RING_BYTES).to_string();
         }
@@ -145,13 +167,10 @@ impl Builder {
     pub fn init(self) -> Folder {
         let temp = tempfile::Builder::new().prefix("difato-test-").tempdir().unwrap();
         let folder = Folder::existing(self.program, temp, "c");
-        let (f, clients) = (self.f.to_string(), self.clients.to_string());
-        let [trusted, payload] = addresses(2 * self.f + 1).map(|list| list.join(","));
-        let init = ["cluster", "init", path(&folder.dir), "--f", &f, "--clients", &clients];
-        let said = CommandLine::new(self.program, init)
-            .args(["--application", self.application])
+        let [trusted, payload] = addresses(2 * self.f.unwrap_or(1) + 1).map(|list| list.join(","));
+        let said = CommandLine::new(self.program, ["cluster", "init", path(&folder.dir)])
             .args(["--trusted", &trusted, "--payload", &payload])
-            .args(self.flags.iter().map(String::as_str))
+            .args(self.init_flags().iter().map(String::as_str))
             .args(super::wall::flag().split_whitespace())
             .run();
         assert_eq!(said.code, Some(0), "{said}");
@@ -164,6 +183,19 @@ impl Builder {
             folder.set(key, value);
         }
         folder
+    }
+
+    fn init_flags(&self) -> Vec<String> {
+        let mut flags = self.flags.clone();
+        flags.extend(self.f.map(|f| format!("--f={f}")));
+        flags.extend(self.clients.map(|clients| format!("--clients={clients}")));
+        flags.extend(self.application.map(|name| format!("--application={name}")));
+        if self.is_weak && self.application != Some("coordination") {
+            flags.push("--durability=process".to_owned());
+        } else if self.is_weak && !self.is_encrypted {
+            flags.push("--plain".to_owned());
+        }
+        flags
     }
 
     /// Starts the cluster and waits until it serves and all hosts are connected.

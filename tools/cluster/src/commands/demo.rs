@@ -80,7 +80,7 @@ pub fn run(args: DemoArgs) -> Result<()> {
     }
     print(
         "\nDone: everything is stopped and removed. To create your own cluster with locks and \
-         encrypted\nvalues, run `difato cluster init DIR --encrypted`.",
+         encrypted\nvalues, run `difato cluster init DIR`.",
     )
 }
 

@@ -16,7 +16,7 @@ use coordination::limits::DEFAULT_CAPACITY;
 use guest_replica::named::trial::Trial;
 use guest_replica::sizing::Retention;
 use serde_json::{Value, json};
-use shared_registers::cluster::{Cluster, Durability, Paths, Wall, names};
+use shared_registers::cluster::{Cluster, Paths, Wall, names};
 
 use crate::commands::init::args::{ApplicationName, InitArgs};
 use crate::error::bad_input;
@@ -35,16 +35,15 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         None => machines::take_folder(args.machines.get_or_insert_default())?,
     };
     let program = args.guest.as_deref().map(Program::read).transpose()?;
-    let (mut f, mut application) = (usize::from(args.f.unwrap_or(1)), ApplicationName::EchoSized);
+    let mut f = usize::from(args.f.unwrap_or(1));
     if let Some(words) = &args.machines {
         let machines = machines::parse(words, args.f)?;
-        (f, application) = (machines.f, ApplicationName::Coordination);
+        f = machines.f;
         (args.trusted, args.payload) = (Some(machines.trusted), Some(machines.payload));
     }
-    let application = if args.encrypted { ApplicationName::Coordination } else { application };
     let application = match &program {
         Some(program) => program.digest.to_application(),
-        None => args.application.unwrap_or(application).name().to_owned(),
+        None => args.application.unwrap_or(ApplicationName::Coordination).name().to_owned(),
     };
     let is_service = application == coordination::NAME;
     if args.encrypted && !is_service {
@@ -52,10 +51,6 @@ pub fn run(mut args: InitArgs) -> Result<()> {
     }
     // Each machine or person needs a client id.
     let clients = if is_service { 32 } else { DEFAULT_CLIENTS };
-    // Machines often share their power, and only a trial can afford to lose answered requests. A
-    // trial of a user's program should behave as its machines will.
-    let is_durable = is_service || args.machines.is_some() || program.is_some();
-    let durability = if is_durable { Durability::Disk } else { Durability::Process };
     let chooses_retention = args.retain_messages.is_some() || args.retain_bytes.is_some();
     if chooses_retention && is_service {
         return Err(bad_input(
@@ -76,14 +71,14 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         application,
         trusted: args.trusted,
         payload: args.payload,
-        durability: args.durability.map_or(durability, Durability::from),
+        durability: args.durability.into(),
         client_auth: args.client_auth.into(),
         spin_us: args.spin_us,
         wall: args.wall.into(),
         capacity,
         retain_messages: args.retain_messages,
         retain_bytes: args.retain_bytes,
-        encrypted: args.encrypted,
+        encrypted: is_service && !args.plain,
     };
     // Other machines try the program at the set-up. This one may be unable to run it.
     if wanted.trusted.iter().flatten().all(addresses::is_local) {
@@ -94,12 +89,6 @@ pub fn run(mut args: InitArgs) -> Result<()> {
     let has_machines = args.machines.is_some() || addresses::span_machines(&cluster.servers);
     if has_machines {
         Folder::lock(&dir)?.begin_backups()?;
-    }
-    if cluster.application == coordination::NAME && wanted.durability == Durability::Process {
-        output::eprint(
-            "with --durability process, a power failure of more than f servers can grant a lock \
-             twice and repeat its token",
-        );
     }
     addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
     if cluster.f == 0 {

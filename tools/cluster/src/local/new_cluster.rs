@@ -148,6 +148,8 @@ fn build_config(
     limits.retain_messages = wanted.retain_messages.unwrap_or(limits.retain_messages);
     limits.retain_bytes = wanted.retain_bytes.unwrap_or(limits.retain_bytes);
     cluster.timing.spin_us = wanted.spin_us;
+    // A user's program may ask for the time in any later version, and would then never get it.
+    cluster.lease_clock = cluster.program().is_some();
     if cluster.application == coordination::NAME {
         configure_coordination(&mut cluster, signing);
     }

@@ -22,12 +22,11 @@ pub struct InitArgs {
     /// survives nothing [default: 1, or what --machines allows].
     #[arg(long, value_name = "F", value_parser = clap::value_parser!(u16).range(0..=MAX_F))]
     pub(crate) f: Option<u16>,
-    /// How many clients get keys; their ids are 0 to N-1 [default: 4; 32 for `coordination`].
+    /// How many clients get keys; their ids are 0 to N-1 [default: 32 for `coordination`, else 4].
     #[arg(long, value_name = "N",
           value_parser = clap::value_parser!(u32).range(1..=MAX_CLIENTS as i64))]
     pub(crate) clients: Option<u32>,
-    /// The application that the guests replicate [default: echo-sized; coordination with
-    /// --machines].
+    /// The application that the guests replicate [default: coordination].
     #[arg(long, value_enum, ignore_case = true)]
     pub(crate) application: Option<ApplicationName>,
     /// Replicate your own application. The cluster names this file by its digest, and keeps a copy
@@ -43,10 +42,9 @@ pub struct InitArgs {
     /// on 127.0.2.1, 127.0.2.2, ..., which work on one machine only].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
     pub(crate) payload: Option<Vec<SocketAddr>>,
-    /// Which failures an answered request survives [default: process; disk with --machines or
-    /// --guest, and for `coordination`].
-    #[arg(long, value_enum, ignore_case = true)]
-    pub(crate) durability: Option<DurabilityName>,
+    /// Which failures an answered request survives.
+    #[arg(long, value_enum, ignore_case = true, default_value_t = DurabilityName::Disk)]
+    pub(crate) durability: DurabilityName,
     /// How clients authenticate their requests.
     #[arg(long, value_enum, ignore_case = true, default_value_t = ClientAuthName::Mac)]
     pub(crate) client_auth: ClientAuthName,
@@ -71,10 +69,12 @@ pub struct InitArgs {
     #[arg(long, value_name = "SIZE", value_parser = super::retention::bytes)]
     pub(crate) retain_bytes: Option<usize>,
     /// Encrypt the values of the spaces `default` and `etcd` on the clients, so that no server and
-    /// no backup shows them. Whoever loses keys/spaces loses the values [implies --application
-    /// coordination].
+    /// no backup shows them. Whoever loses keys/spaces loses the values. This is the default.
     #[arg(long)]
     pub(crate) encrypted: bool,
+    /// Do not encrypt these spaces. Every server and every backup then shows their values.
+    #[arg(long, conflicts_with = "encrypted")]
+    pub(crate) plain: bool,
     /// Describe the new cluster as a JSON object.
     #[arg(long)]
     pub(crate) json: bool,
@@ -104,7 +104,7 @@ impl From<WallName> for Wall {
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum DurabilityName {
     /// Process crashes, and a power failure of up to f servers. If more lose power at once, about
-    /// the last second can be lost.
+    /// the last second can be lost, and a lock can be granted twice.
     Process,
     /// Also a power failure of all servers. Records are synced to disk before the client gets a
     /// reply.
