@@ -4,6 +4,7 @@
 
 mod own_program;
 mod servers;
+mod weak_settings;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -72,8 +73,8 @@ fn one_new_server_works_in_a_cluster_of_the_previous_release() {
 
 #[test]
 #[ignore = "needs the programs of the previous release: see .ci/previous-release"]
-fn one_server_of_the_previous_release_works_in_a_new_cluster() {
-    assert_they_work_together(DIFATO, [DIFATO, &old(), DIFATO]);
+fn one_server_of_the_previous_release_works_beside_two_upgraded_ones() {
+    assert_they_work_together(&old(), [DIFATO, &old(), DIFATO]);
 }
 
 #[test]

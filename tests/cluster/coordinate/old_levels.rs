@@ -121,7 +121,7 @@ fn an_upgrade_keeps_the_data_and_says_beforehand_if_history_will_go() {
     shell.fails("settings", 2, "finish-upgrade");
     assert!(!shell.ok("cluster finish-upgrade --yes").contains("history"));
     assert_eq!(shell.ok("get k0 --revision 2").len(), 1 << 20);
-    assert_eq!(shell.json("settings")["level"], 5);
+    assert_eq!(shell.json("settings")["level"], 6);
 }
 
 /// Replaces a guest. Only one that reads a snapshot can refuse its level.
@@ -160,6 +160,6 @@ fn u19_an_upgrade_ends_only_when_guests_start_from_a_snapshot_with_its_level() {
     for id in cluster.ids() {
         assert!(next_guest_reads_a_snapshot(&mut cluster, id));
     }
-    assert_eq!(shell.json("settings")["level"], 5);
+    assert_eq!(shell.json("settings")["level"], 6);
     assert_eq!(shell.ok("get k"), "v");
 }

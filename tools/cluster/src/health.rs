@@ -48,6 +48,7 @@ pub(crate) mod usage;
 pub(crate) mod versions;
 pub(crate) mod walls;
 pub(crate) mod warnings;
+pub(crate) mod weak_settings;
 
 use std::fmt;
 use std::time::{Duration, Instant};

@@ -78,5 +78,6 @@ pub mod space_keys;
 mod staging;
 pub mod state;
 mod steps;
+pub mod weak_settings;
 
 pub use folder::{Folder, Lock, LockedFolder};

@@ -24,7 +24,7 @@ impl Fleet {
 
     #[track_caller]
     fn assert_is_finished(&self) {
-        assert!(self.run("difato settings --dir c --json").contains("\"level\":5"));
+        assert!(self.run("difato settings --dir c --json").contains("\"level\":6"));
         let again = self.run(FINISH);
         assert!(!again.contains("Plan") && !again.contains("Filling"), "{again}");
     }
@@ -55,7 +55,7 @@ fn one_command_orders_all_switches_once_all_servers_can_follow() {
     fleet.run("difato migrate --dir c; rm systemctl.log");
 
     let asked = fleet.try_run(FINISH);
-    assert!(asked.stdout.contains("share keys\n  raise the level to 5"), "{asked}");
+    assert!(asked.stdout.contains("share keys\n  raise the level to 6"), "{asked}");
     assert!(asked.code == Some(2) && asked.stderr.contains("--yes"), "{asked}");
     fleet.ends_with("difato put --dir c k v", 2, "finish-upgrade");
     let said = fleet.run(&format!("{FINISH} --yes --capacity 100MiB; test ! -e systemctl.log"));
@@ -91,7 +91,7 @@ fn m1_other_applications_get_shared_keys_and_no_padding() {
 #[test]
 fn the_set_up_of_a_folder_of_an_earlier_release_finishes_the_upgrade() {
     let fleet = Fleet::at_level(4);
-    assert!(fleet.change("").contains("The level is 5"));
+    assert!(fleet.change("").contains("The level is 6"));
     fleet.assert_is_finished();
 }
 
@@ -114,7 +114,7 @@ fn a_restore_finishes_the_upgrade_before_it_visits_a_client_machine() {
         fleet.stop("$M0 $M1 $M2");
         fleet.run(&format!("difato cluster restore {backup} --dir c --yes --confirm-restore"))
     };
-    assert!(restore("old").contains("The level is 5"));
+    assert!(restore("old").contains("The level is 6"));
     assert_eq!(fleet.run("sort -u unfinished"), "0\n");
     fleet.run("ssh a difato put k v");
     fleet.assert_is_finished();
@@ -139,10 +139,10 @@ fn the_seal_of_a_restore_finishes_the_upgrade_or_names_the_command() {
         said.stderr.contains(FINISH) && said.stderr.contains("server 2")
     });
     let said = fleet.run("touch $M2.enabled; difato cluster seal --dir c");
-    assert!(said.contains("The level is 5") && said.contains("The cluster serves"), "{said}");
+    assert!(said.contains("The level is 6") && said.contains("The cluster serves"), "{said}");
     fleet.assert_is_finished();
     // The last run might have been killed right after the raise.
-    assert!(fleet.run("difato cluster seal --dir c").contains("A stable checkpoint has level 5"));
+    assert!(fleet.run("difato cluster seal --dir c").contains("A stable checkpoint has level 6"));
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn small_rings_are_sent_to_migrate_and_their_backup_is_restored_with_larger_ones
 
     fleet.stop("$M0 $M1 $M2");
     let said = fleet.run("difato cluster restore monday.backup --dir c --yes");
-    assert!(said.contains("can share a key") && said.contains("The level is 5"), "{said}");
+    assert!(said.contains("can share a key") && said.contains("The level is 6"), "{said}");
     let secret = fleet.run("difato get --dir c --client 4 --space billing db-password");
     assert_eq!(secret, "correct horse\n");
     fleet.assert_is_finished();

@@ -1,4 +1,5 @@
 //! `difato cluster finish-upgrade`: shows the operator what is left of an upgrade, and orders it.
+//! It then lists the settings that are weaker than the defaults.
 //!
 //! The command keeps no record of its progress. Each run asks the servers what is left.
 
@@ -42,5 +43,5 @@ pub fn run(args: &FinishUpgradeArgs) -> Result<()> {
         confirming::confirm(dir);
         catch_up::publish(dir)?;
     }
-    runtime.block_on(finishing::carry_out(&plan, &operator, dir, args.timeout))
+    runtime.block_on(finishing::carry_out(&plan, &operator, dir, args.timeout, &args.keep))
 }

@@ -34,7 +34,7 @@ use crate::health::snapshot::Snapshot;
 use crate::health::warnings::Warning;
 use crate::health::{
     STATUS_TIMEOUT, access, application, attention, comparison, crashes, level, operator_folder,
-    retention, usage, versions, walls,
+    retention, usage, versions, walls, weak_settings,
 };
 use crate::local::fitting::fit_if_due;
 use crate::remote::unit;
@@ -125,6 +125,9 @@ impl Check {
         let mut notes = operator_folder::warnings(dir);
         notes.extend(comparison::warnings(dir, &now.reports, refusal.is_some()));
         notes.extend(level::unfinished(dir, &now.reports));
+        if now.orders.is_ok() && outdated.is_none() {
+            notes.extend(weak_settings::unconfirmed(dir, &now.reports).await);
+        }
         let not_shipped = || health::backups::not_shipped(dir, &now.reports);
         notes.extend(health::backups::not_applied(dir, &now.reports).or_else(not_shipped));
         let mut cluster = operator.cluster.clone();

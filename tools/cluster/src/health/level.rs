@@ -6,7 +6,9 @@ use std::path::Path;
 
 use cluster_folder::shell::quote_path;
 use coordination::LevelInfo;
-use coordination::level::{OLDEST_SERVED_LEVEL, capacity_for_data, data_limit, history_limit};
+use coordination::level::{
+    LEVEL, OLDEST_SERVED_LEVEL, capacity_for_data, data_limit, history_limit,
+};
 use coordination::limits::LARGE_MESSAGE_BYTES;
 use coordination::usage::{self, Fill};
 use protocol::application::GAUGE_PREFIX;
@@ -46,6 +48,11 @@ fn gauge(status: &Status, name: &str) -> Option<u64> {
 /// The highest level that a server knows, if it reports on the coordination service.
 pub(crate) fn known_by(status: &Status) -> Option<u64> {
     gauge(status, usage::KNOWN_LEVEL)
+}
+
+/// Whether no server that answers says that it lacks this release's level.
+pub(crate) fn is_known_to_all(reports: &[StatusReport]) -> bool {
+    reports.iter().flatten().filter_map(known_by).all(|known| known >= LEVEL.into())
 }
 
 impl Level {
@@ -125,6 +132,10 @@ pub(crate) fn unfinished(dir: &Path, reports: &[StatusReport]) -> Option<Warning
         "the commands, libraries and front ends of this release refuse to use the service"
     } else if without_sharing > reports.len() / 2 {
         "a second process with the same key stops the first"
+    } else if Level::of(reports).is_some_and(|now| now.level < LEVEL.into())
+        && is_known_to_all(reports)
+    {
+        "a write can make a secret readable, and a space that is made again reuses its revisions,"
     } else {
         return None;
     };

@@ -11,37 +11,40 @@
 
 mod checkpoint;
 mod plan;
+mod review;
 
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use coordination::level::LEVEL;
+use coordination::level::{LEVEL, OLDEST_SERVED_LEVEL};
 use coordination_client::Coordination;
 use protocol::lanes;
 use protocol::messages::Status;
 
 pub(crate) use self::plan::Plan;
 use crate::health::counters::Counters;
-use crate::health::level::Level;
+use crate::health::level::{self, Level};
 use crate::health::{StatusReport, readiness};
 use crate::output;
 use crate::session::{self, Operator};
 use crate::units::mebibytes;
 
-/// Whether `f + 1` servers say that a switch is lacking.
+/// Whether `f + 1` servers say that a switch is lacking without which this release cannot work.
 pub(crate) fn is_due(reports: &[StatusReport]) -> bool {
-    is_vouched_for(reports, lacks_a_switch)
+    is_vouched_for(reports, |status| lacks_a_switch(status, OLDEST_SERVED_LEVEL))
 }
 
-/// Whether `f + 1` servers say that no switch is lacking.
+/// Whether `f + 1` servers say that no switch is lacking which the cluster can take now. While a
+/// server runs the previous release, the cluster stays at that release's level.
 pub(crate) fn is_done(reports: &[StatusReport]) -> bool {
-    is_vouched_for(reports, |status| !lacks_a_switch(status))
+    let goal = if level::is_known_to_all(reports) { LEVEL } else { OLDEST_SERVED_LEVEL };
+    is_vouched_for(reports, |status| !lacks_a_switch(status, goal))
 }
 
-fn lacks_a_switch(status: &Status) -> bool {
+fn lacks_a_switch(status: &Status, goal: u32) -> bool {
     status.shares_keys() == Some(0)
-        || Level::reported_by(status).is_some_and(|now| now.level < LEVEL.into())
+        || Level::reported_by(status).is_some_and(|now| now.level < goal.into())
 }
 
 /// A guest that catches up reports on an earlier state, so it does not count.
@@ -51,11 +54,13 @@ fn is_vouched_for(reports: &[StatusReport], holds: impl Fn(&Status) -> bool) -> 
 }
 
 /// Orders the steps of `plan`. `patience` is the time that a checkpoint may take to become stable.
+/// `keep` names the weaker settings that the operator confirms.
 pub(crate) async fn carry_out(
     plan: &Plan,
     operator: &Operator,
     dir: &Path,
     patience: Duration,
+    keep: &[String],
 ) -> Result<()> {
     // The operator's answer may have taken long, and a server may have gone back meanwhile.
     readiness::all_have_switched(operator, dir, plan::is_upgraded).await?;
@@ -70,6 +75,7 @@ pub(crate) async fn carry_out(
         checkpoint::shut_out_earlier_releases(operator, dir, patience).await?;
         say(&format!("A stable checkpoint has level {LEVEL}."));
     }
+    review::list_weak_settings(operator, dir, keep).await?;
     say("The upgrade is finished.");
     plan.advice.iter().for_each(|text| say(text));
     Ok(())

@@ -17,6 +17,9 @@ pub struct FinishUpgradeArgs {
     /// The capacity of a coordination service that has none yet [default: what fits the servers].
     #[arg(long, value_name = "SIZE", value_parser = units::capacity)]
     pub(super) capacity: Option<u64>,
+    /// Confirm a weaker setting that this command has listed, so that `status` no longer names it.
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub(super) keep: Vec<String>,
     /// Carry out the plan without asking.
     #[arg(long)]
     pub(super) yes: bool,
@@ -27,4 +30,5 @@ pub struct FinishUpgradeArgs {
 
 const DETAILS: &str = "\
 The command prints its plan, and asks. The cluster keeps serving. Afterwards, no server can go back
-to an earlier release. A second run does only what is left. See docs/tasks/upgrading.md.";
+to an earlier release. At its end, the command lists the settings that are weaker than those of a new
+cluster, and changes none of them. A second run does only what is left. See docs/tasks/upgrading.md.";

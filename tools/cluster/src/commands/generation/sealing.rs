@@ -101,7 +101,7 @@ fn finish_upgrade(admin: &Admin, file: &PlanFile, patience: Duration) -> Result<
     session::runtime()?.block_on(async {
         let plan = finishing::Plan::new(&new, dir, None).await?;
         plan.warnings.iter().for_each(|warning| output::eprint(warning));
-        finishing::carry_out(&plan, &new, dir, patience).await
+        finishing::carry_out(&plan, &new, dir, patience, &[]).await
     })
 }
 

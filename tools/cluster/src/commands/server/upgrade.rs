@@ -80,11 +80,8 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
     if let Some(hint) = health::backups::not_applied(&args.dir, &reports) {
         output::eprint(&hint.to_string());
     }
-    if level::unfinished(&args.dir, &reports).is_some() {
-        let finish = level::finish_command(&args.dir);
-        let _ = output::print(&format!(
-            "Once you are sure that you will not downgrade, run:\n  {finish}"
-        ));
-    }
+    let finish = level::finish_command(&args.dir);
+    let _ =
+        output::print(&format!("Once you are sure that you will not downgrade, run:\n  {finish}"));
     missed.check("all servers are upgraded, but the upgrade")
 }

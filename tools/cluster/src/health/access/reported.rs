@@ -53,7 +53,7 @@ fn items(status: &Status) -> impl Iterator<Item = Item> {
 }
 
 /// The value of a setting of `cluster.toml` with which `f + 1` guests run.
-pub(super) fn setting(reports: &[StatusReport], name: &str) -> Option<u64> {
+pub(crate) fn setting(reports: &[StatusReport], name: &str) -> Option<u64> {
     vouched(reports, |status| own_setting(status, name)).next()
 }
 
