@@ -183,7 +183,8 @@ pub struct Put {
     pub key: Key,
     /// Appends a field to the key: an integer that grows with each such put in the space.
     pub numbered: bool,
-    /// The new content. `None` keeps value, readers and owner; the entry must exist then.
+    /// The new content. `None` keeps value, readers and owner; the entry must exist then. Only a
+    /// secret can replace a secret, and only content with readers an entry with readers.
     pub content: Option<Content>,
     /// The entry's lease.
     pub lease: LeaseChange,

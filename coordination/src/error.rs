@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{MAX_FIELDS, MAX_NAME_BYTES, MIN_ENTRY_BYTES};
+use crate::wire::EncodedAction;
 use crate::{Key, LeaseId, Revision};
 
 /// Why a request was refused. It has changed nothing.
@@ -54,10 +55,14 @@ pub enum Error {
     /// The request is invalid.
     #[error(transparent)]
     Malformed(#[from] Mistake),
+    /// The space with this name was to be deleted only if it is empty.
+    #[error("the space {0:?} is not empty")]
+    NotEmpty(String),
 }
 
 /// What a client may not do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(from = "EncodedAction", into = "EncodedAction")]
 pub enum Action {
     /// It has no right in the space.
     #[error("use this space; ask a client that administers it for access")]
@@ -91,6 +96,18 @@ pub enum Action {
     /// The entry is secret.
     #[error("compare the value of {0}, because it is secret; test its revision instead")]
     CompareSecret(Key),
+    /// The entry is secret, and the new value is not.
+    #[error(
+        "overwrite the secret {0} with a value that is no secret; write a secret again \
+         (`--secret`), or delete the entry first"
+    )]
+    OverwriteSecret(Key),
+    /// The entry has readers, and the new value names none.
+    #[error(
+        "overwrite {0} without naming readers, because only some clients may read it; name its \
+         readers again (`--readers`), or delete the entry first"
+    )]
+    OverwriteReaders(Key),
 }
 
 /// A name or number that is in use.
@@ -224,4 +241,7 @@ pub enum Mistake {
     /// The limit for entries is too low.
     #[error("the limit for an entry must be at least {MIN_ENTRY_BYTES} bytes")]
     EntryLimit,
+    /// A change takes single clients out of a right that all clients have.
+    #[error("all clients have this right, so none can be taken out; name those that keep it")]
+    RemovedFromAll,
 }

@@ -9,7 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::{BUNDLED_STEPS, LARGE_ENTRY_BYTES, MAX_SPACE_BYTES, MIN_ENTRY_BYTES};
 use crate::validation::{at_most, require};
-use crate::{Batch, Error, ImportStep, Key, LeaseId, Measure, Mistake, MoveStep, Operation, Range};
+use crate::{
+    Batch, Error, ImportStep, Key, LeaseId, Measure, Mistake, MoveStep, Operation, Range,
+    SpaceChange, Who,
+};
 
 /// These bytes of a cluster's id say that it has the large limits from its start. The first state
 /// must never change, because requests are replayed on it. So no setting selects it.
@@ -168,6 +171,31 @@ pub enum LargeRequest {
         id: u64,
         /// The step.
         step: MoveStep,
+    },
+    /// From level 6 on: changes the named options and limits of a space together, and no others
+    /// (right `administer`). Answer: `Space`.
+    Change(String, SpaceChange),
+    /// From level 6 on: lets a front end's client read, add and take (right `administer`). This
+    /// does not count as a change of the space's rights. Answer: `Space`.
+    Admit {
+        /// The space's name.
+        space: String,
+        /// The client that is admitted.
+        client: u32,
+        /// Changes nothing if anybody has chosen the rights, at the space's creation or later. The
+        /// rights of a space from before level 6 count as chosen.
+        if_unchanged: bool,
+    },
+    /// From level 6 on: deletes a space, unless it has entries, a policy or a running import (right
+    /// `administer`). It needs no envelope. Answer: `Done`. The refusal is `NotEmpty`.
+    DeleteIfEmpty(String),
+    /// From level 6 on: changes the named [settings](crate::Settings), and no others (client 0
+    /// only). Answer: `Settings`.
+    Configure {
+        /// Who may create spaces besides client 0.
+        creators: Option<Who>,
+        /// The most bytes of a value with its key.
+        max_entry_bytes: Option<u64>,
     },
 }
 

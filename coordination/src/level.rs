@@ -8,12 +8,15 @@ use serde::{Deserialize, Serialize};
 use crate::limits::{CAPACITY_PER_LEASE, LEASES_PER_CLIENT};
 
 /// The highest level that this release knows. Level 1 has the large limits, and a capacity.
-pub const LEVEL: u32 = 5;
+pub const LEVEL: u32 = 6;
 /// The lowest level that clients and front ends work with. The levels below it exist only so that
 /// servers can replay old logs and backups, until `difato cluster finish-upgrade` has run.
 ///
 /// It stays when [`LEVEL`] rises, because a cluster must serve while it upgrades.
 pub const OLDEST_SERVED_LEVEL: u32 = 5;
+/// From this level on, no write widens access or reuses a number (U23 to U27). A client asks for
+/// it before it sends a request that came with it.
+pub const SAFE_DEFAULTS_LEVEL: u32 = 6;
 /// From this level on, spaces can be encrypted. First settings with keys count from this number.
 pub(crate) const ENCRYPTION_LEVEL: u32 = 2;
 

@@ -6,7 +6,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `key`, `range` | keys, and the ways to name several of them |
-//! | `batch`, `request`, `options` | what a client asks |
+//! | `batch`, `request`, `options`, `change` | what a client asks |
 //! | `filter` | reads that servers filter and sort |
 //! | `large`, `import` | the options and requests of a cluster with large limits |
 //! | `moves` | the steps that move a space's data from etcd, or back |
@@ -26,6 +26,7 @@
 
 mod batch;
 mod canary;
+mod change;
 mod codec;
 mod copy;
 pub mod encryption;
@@ -56,6 +57,7 @@ mod wire;
 
 pub use batch::{Batch, Compare, Content, Delete, Get, LeaseChange, Operation, Put, Subject, Test};
 pub use bytes::Bytes;
+pub use change::{RightChange, SpaceChange};
 pub use copy::{CopyPage, CopyStage, CopyStep, StoredValue};
 pub use envelope::{ENCRYPTION_BYTES, Envelope, Guard, KeyId, Objection, Protection, Stamp};
 pub use error::{Action, Capacity, Error, Measure, Mistake, Taken};
@@ -82,7 +84,8 @@ pub use service::{Service, Sizes, StoredSpace};
 pub const NAME: &str = "coordination";
 /// The space that a new cluster has for all clients.
 pub const DEFAULT_SPACE: &str = "default";
-/// The space that a new cluster has for the etcd API. One client may fill all of it.
+/// The space that a new cluster has for the etcd API. It admits only client 0 at first, and one
+/// client may fill all of it.
 pub const ETCD_SPACE: &str = "etcd";
 
 #[cfg(test)]

@@ -110,6 +110,9 @@ pub const SEGMENT_BYTES: usize = 256 << 10;
 
 /// Spaces of a cluster.
 pub const MAX_SPACES: usize = 1024;
+/// Deleted spaces whose last revision is kept by name (U25). Like the receipts, these few bytes are
+/// outside the capacity.
+pub const REMEMBERED_NAMES: usize = 1024;
 /// Spaces in a server's status: the fullest. No result depends on this.
 pub const REPORTED_SPACES: usize = 256;
 /// Waiting batches that a server examines for its status. No result depends on this.

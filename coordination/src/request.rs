@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Batch, Operation, Range, SpaceOptions, Test, Who};
 
-/// Counts the changes of a space. A new space is at 1.
+/// Counts the changes of a space. A new space is at 1, or above the revisions of a deleted space
+/// of its name.
 pub type Revision = u64;
 /// The number of a lease within its space. It is never 0.
 pub type LeaseId = i64;

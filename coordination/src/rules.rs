@@ -45,6 +45,15 @@ pub(crate) struct Rules {
     pub(crate) knows_moves: bool,
     /// A move notes the rights that it has given, and the members that go against its outcome.
     pub(crate) keeps_move_notes: bool,
+    /// The requests exist that change single fields, admit a client, and delete an empty space.
+    pub(crate) knows_partial_changes: bool,
+    /// U23: a put cannot take away an entry's readers, or its being a secret.
+    pub(crate) guards_overwrites: bool,
+    /// U25: a space that is created again goes on above the numbers of the deleted one.
+    pub(crate) keeps_floors: bool,
+    /// U26: a space knows whether anybody has chosen its rights. In a cluster that begins with this
+    /// rule, `etcd` admits only client 0.
+    pub(crate) tracks_default_rights: bool,
     /// A lease ends when the clock reaches its end, even if no request follows.
     pub(crate) expires_without_request: bool,
     /// Y9: the hosts may use records that release 0.5 cannot read.
@@ -106,6 +115,10 @@ pub(crate) const SMALL: Rules = Rules {
     knows_filters: false,
     knows_moves: false,
     keeps_move_notes: false,
+    knows_partial_changes: false,
+    guards_overwrites: false,
+    keeps_floors: false,
+    tracks_default_rights: false,
     expires_without_request: false,
     allows_marks: false,
     total_bytes: TOTAL_BYTES,
@@ -186,7 +199,16 @@ const LEVEL_4: Rules = Rules {
 const LEVEL_5: Rules =
     Rules { level: 5, keeps_move_notes: true, allows_long_batches: true, ..LEVEL_4 };
 
-static LEVELS: [Rules; LEVEL as usize] = [LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5];
+const LEVEL_6: Rules = Rules {
+    level: 6,
+    knows_partial_changes: true,
+    guards_overwrites: true,
+    keeps_floors: true,
+    tracks_default_rights: true,
+    ..LEVEL_5
+};
+
+static LEVELS: [Rules; LEVEL as usize] = [LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5, LEVEL_6];
 
 impl Rules {
     /// The row of a level above 0, if this release knows it.

@@ -6,6 +6,7 @@
 //! | `dispatch` | which code answers an ordered command |
 //! | `store`, `items`, `snapshot` | the state as bytes |
 //! | `spaces`, `space`, `entries`, `history`, `sorted` | spaces, their history and their indexes |
+//! | `changing`, `floors` | partial changes of a space, and what outlives its deletion |
 //! | `large`, `retention` | the large limits, and how long history is kept with them |
 //! | `levels`, `footprint`, `capacity` | the level, the size of the state, and its bound |
 //! | `defragmentation` | how room comes back after a scattered delete |
@@ -29,6 +30,7 @@
 mod budget;
 mod canary;
 mod capacity;
+mod changing;
 mod collecting;
 mod conditions;
 mod converting;
@@ -40,6 +42,7 @@ mod execution;
 mod exporting;
 mod feeding;
 mod filtering;
+mod floors;
 mod footprint;
 mod history;
 mod importing;
@@ -81,6 +84,7 @@ use serde::{Deserialize, Serialize};
 
 use self::budget::Budget;
 pub use self::exporting::StoredSpace;
+use self::floors::Floors;
 pub(crate) use self::items::Version;
 use self::lanes::Lanes;
 use self::leases::Leases;
@@ -150,6 +154,7 @@ pub struct Service {
     head: Head,
     /// New spaces begin above this revision. It is 0 unless the cluster was restored.
     revision_floor: Revision,
+    floors: Floors,
     rules: &'static Rules,
     /// The most bytes of the footprint. It is set if and only if the level is above 0.
     capacity: Option<u64>,
@@ -208,6 +213,7 @@ impl Service {
             sizes,
             head,
             revision_floor: 0,
+            floors: Floors::default(),
             store: Store::new(sizes.segment_bytes),
             spaces: Spaces::default(),
             leases: Leases::default(),

@@ -9,7 +9,9 @@
 //! | `list` | a page as the result of a query, without a copy of each entry |
 //! | `messages` | `encode` and `decode` of the public types |
 //! | `objections` | the refusals that travel as `Denied` |
+//! | `actions` | the refusals that travel as an older `Action` |
 
+mod actions;
 mod command;
 mod formats;
 pub(crate) mod list;
@@ -17,5 +19,6 @@ mod messages;
 mod objections;
 mod response;
 
+pub(crate) use actions::EncodedAction;
 pub(crate) use command::{Command, Delivery, decode};
 pub(crate) use response::{Appendix, BundledResult, Response};

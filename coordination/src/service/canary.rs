@@ -1,4 +1,4 @@
-//! Ways to break the rules of levels 4 and 5, which the unit tests must notice.
+//! Ways to break the rules of levels 4 to 6, which the unit tests must notice.
 
 pub(super) use crate::canary::is_broken;
 
@@ -36,4 +36,24 @@ pub(super) enum ServiceCanary {
     LongQueries,
     /// U22: the estimate of a request's work counts only the beginning of a long test.
     ShortEstimate,
+    /// U23: a plain value replaces a secret.
+    LiftsSecrets,
+    /// U23: a value without readers replaces one with readers.
+    LiftsReaders,
+    /// U24: a change stores its limits although its options are refused.
+    ChangesInPart,
+    /// U25: a space that is created again begins at revision 1.
+    BeginsAtOne,
+    /// U25: such a space numbers its keys from 1.
+    ReusesNumbers,
+    /// U25: a floor that gives way counts for no name any more.
+    ForgetsEvictedFloors,
+    /// U25: a move brings revisions that its space has used before.
+    MovesBelowFloor,
+    /// U25: a restored cluster numbers its keys on from the backup.
+    RestoreReusesNumbers,
+    /// U26: a front end admits itself although somebody has chosen the rights.
+    AdmitsDespiteChoice,
+    /// U27: a space counts as empty although entries may return to it.
+    DeletesHeldEntries,
 }

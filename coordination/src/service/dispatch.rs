@@ -104,12 +104,16 @@ impl Service {
             SpaceRequest::Leases { after } => Ok(self.list_leases(id, after)),
             SpaceRequest::Change(options) => self.change_space(client, (id, name), options),
             SpaceRequest::Show => Ok(Answer::Space(self.spaces.get(id).info(name))),
-            SpaceRequest::Delete => rights.to_administer().map(|()| self.delete_space(id, name)),
+            SpaceRequest::Delete => rights.to_administer().map(|()| self.delete_for_good(id, name)),
             SpaceRequest::Create(_) => unreachable!("handled above"),
         }
     }
 
-    fn configure(&mut self, client: u32, new: Option<Settings>) -> Result<Answer, Error> {
+    pub(super) fn configure(
+        &mut self,
+        client: u32,
+        new: Option<Settings>,
+    ) -> Result<Answer, Error> {
         if let Some(settings) = new {
             require(client, client == 0, Action::Configure)?;
             self.head.settings = settings;
@@ -180,6 +184,21 @@ impl Service {
             LargeRequest::Renew(space, numbers) => {
                 let id = self.usable_space(caller, &space)?;
                 (id, self.keep_leases(id, caller, &numbers)?, None)
+            }
+            LargeRequest::Change(space, change) => {
+                let id = self.usable_space(caller, &space)?;
+                (id, self.change_fields(client, (id, &space), &change)?, None)
+            }
+            LargeRequest::Admit { space, client: admitted, if_unchanged } => {
+                let id = self.usable_space(caller, &space)?;
+                (id, self.admit_client(client, (id, &space), admitted, if_unchanged)?, None)
+            }
+            LargeRequest::DeleteIfEmpty(space) => {
+                let id = self.visible_space(client, &space)?;
+                return Ok(Response::new(self.delete_if_empty(client, (id, &space))));
+            }
+            LargeRequest::Configure { creators, max_entry_bytes } => {
+                return Ok(Response::new(self.change_settings(client, creators, max_entry_bytes)));
             }
         };
         Ok(Response { answer: Ok(answer), revision: self.spaces.get(id).head.revision, appendix })

@@ -348,6 +348,9 @@ impl Execution<'_> {
             return self.rights.to_add();
         };
         self.rights.to_take_from(old.owner)?;
+        if let Some(new) = put.content.as_ref().filter(|_| self.rules.guards_overwrites) {
+            self.rights.to_overwrite(key, old, new)?;
+        }
         if put.old { self.rights.to_read_entry(key, old) } else { Ok(()) }
     }
 

@@ -259,11 +259,15 @@ impl Service {
             self.protect(hidden, key, &policy);
         }
         let before = self.spaces.get(target).head;
-        let space = self.spaces.get_mut(hidden);
+        let last = self.spaces.get(hidden).head.revision.max(revision);
         // Clients may know revisions of the empty space. A watch from one of those would miss
-        // entries, so it must find its history gone.
-        let floor = if before.revision > 1 { before.revision + 2 } else { 0 };
-        space.head.revision = space.head.revision.max(revision).max(floor);
+        // entries, so it must find its history gone. No client uses a space that a move has just
+        // cleared, so there only the revisions of its predecessors count (U25).
+        let is_continued =
+            self.is_cleared_by_move((target, name)) && self.continues_floor((target, name), last);
+        let floor = if before.revision > 1 && !is_continued { before.revision + 2 } else { 0 };
+        let space = self.spaces.get_mut(hidden);
+        space.head.revision = last.max(floor);
         space.compact(oldest.max(floor));
         self.take_place((hidden, target), name);
         self.start_held_leases(hidden);
@@ -277,8 +281,10 @@ impl Service {
     pub(super) fn take_place(&mut self, (hidden, target): (SpaceId, SpaceId), name: &str) {
         let old = self.spaces.get(target);
         let (before, options, limits) = (old.head, old.options.clone(), old.limits());
+        let has_default_rights = old.origin.has_default_rights;
         self.delete_space(target, name);
         let space = self.spaces.get_mut(hidden);
+        space.origin.has_default_rights = has_default_rights;
         space.set_import(None);
         space.retention.iter_mut().for_each(|retention| retention.limits = limits);
         space.head.last_number = before.last_number;

@@ -6,6 +6,7 @@ use super::Service;
 /// Panics if an invariant is broken. No request may be under way.
 pub(super) fn check(service: &Service) {
     service.leases.check_invariants(service);
+    service.floors.check_invariants();
     for space in service.spaces.all() {
         space.history.check_invariants(space, &service.store);
     }

@@ -88,6 +88,18 @@ impl Service {
         id: SpaceId,
         new: SpaceLimits,
     ) -> Result<(), Error> {
+        self.check_limits(client, id, new)?;
+        self.store_limits(id, new);
+        self.retain_history(id, 0);
+        Ok(())
+    }
+
+    pub(super) fn check_limits(
+        &self,
+        client: u32,
+        id: SpaceId,
+        new: SpaceLimits,
+    ) -> Result<(), Error> {
         new.validate()?;
         self.rights(id, client).to_administer()?;
         let old = self.limits_info(id);
@@ -98,14 +110,16 @@ impl Service {
         if entry_bytes > allowed || history > old.history_bytes.max(space.options.bytes) {
             self.check_creator(client)?;
         }
+        Ok(())
+    }
+
+    pub(super) fn store_limits(&mut self, id: SpaceId, new: SpaceLimits) {
         if let Some(retention) = &mut self.spaces.get_mut(id).retention {
             if retention.limits.compaction != new.compaction {
                 retention.marks.clear();
             }
             retention.limits = new;
         }
-        self.retain_history(id, 0);
-        Ok(())
     }
 
     pub(super) fn entry_limit(&self, id: SpaceId) -> EntryLimit {

@@ -13,7 +13,11 @@ impl Service {
     /// The first state of a cluster that begins at this level, if this release knows it.
     pub fn at_level(level: u32, capacity: u64) -> Option<Service> {
         let mut service = Service::with_large_limits();
-        service.raise_level(level, capacity).ok().map(|()| service)
+        service.raise_level(level, capacity).ok()?;
+        if service.rules.tracks_default_rights {
+            service.close_etcd_space();
+        }
+        Some(service)
     }
 
     /// As [`LargeRequest::Level`](crate::LargeRequest::Level) does.

@@ -224,14 +224,25 @@ impl Service {
         }
         let (options, key) = (old.options.clone(), old.protected.map(|it| it.key));
         let retention = Retention { limits: old.limits(), ..Retention::default() };
+        let origin = old.origin;
         let new = self.add_space(name, options, Some(retention))?;
         key.inspect(|&key| self.protect(new, key, &[]));
-        self.delete_space(id, name);
+        self.delete_for_good(id, name);
         self.spaces.reveal(name, new);
+        self.spaces.get_mut(new).origin = origin;
+        self.begin_above_floor((new, name));
         Ok(new)
     }
 
-    fn validate_options(&self, name: &str, options: &SpaceOptions) -> Result<(), Error> {
+    /// Whether an undecided move has cleared this space.
+    pub(super) fn is_cleared_by_move(&self, (id, name): (SpaceId, &str)) -> bool {
+        self.moves.get(name).is_some_and(|(_, latest)| {
+            let is_its_space = latest.space == self.spaces.get(id).shown_id();
+            is_its_space && latest.has_cleared && latest.info.outcome.is_none()
+        })
+    }
+
+    pub(super) fn validate_options(&self, name: &str, options: &SpaceOptions) -> Result<(), Error> {
         self.validate(&Request::Space(name.to_owned(), SpaceRequest::Change(options.clone())))
     }
 

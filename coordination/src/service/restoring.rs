@@ -46,6 +46,7 @@ impl Service {
         self.revision_floor = time.0.max(self.highest_revision() + 1);
         // A program that still renews an old lease must not hit a new one.
         self.head.last_lease = self.head.last_lease.max(LeaseId::try_from(time.0).unwrap_or(0));
+        self.skip_numbers_to(i64::try_from(time.0).unwrap_or(0));
         for id in ids {
             self.spaces.get_mut(id).head.revision = self.revision_floor;
             for (number, _) in Vec::from_iter(self.leases.of_space(id, None)) {

@@ -1,7 +1,8 @@
 //! What one client may do in one space. The space's options go in, and `Denied` errors come out.
 
+use super::canary::{ServiceCanary, is_broken};
 use super::items::Version;
-use crate::{Action, Error, Key, SpaceOptions};
+use crate::{Action, Content, Error, Key, SpaceOptions};
 
 #[derive(Clone, Copy)]
 pub(super) struct Rights {
@@ -65,6 +66,33 @@ impl Rights {
     pub(super) fn to_take_from(self, owner: u32) -> Result<(), Error> {
         self.to_take()?;
         require(self.client, !self.own_only || owner == self.client, Action::TakeFrom(owner))
+    }
+
+    /// U23: a writer that forgets to protect a new value would show it to all readers of the space.
+    /// Whoever means to do that deletes the entry first.
+    pub(super) fn to_overwrite(
+        self,
+        key: &Key,
+        old: &Version<'_>,
+        new: &Content,
+    ) -> Result<(), Error> {
+        let lifts_secret = old.secret && !new.secret;
+        let lifts_readers = match (&old.readers, &new.readers) {
+            (None, _) => false,
+            (Some(_), None) => true,
+            // A secret whose writer names no readers has an empty list. It would lock them out.
+            (Some(before), Some(after)) => {
+                new.secret && after.is_empty() && before.iter().any(|id| *id != self.client)
+            }
+        };
+        let action = if lifts_secret && !is_broken(ServiceCanary::LiftsSecrets) {
+            Action::OverwriteSecret(key.clone())
+        } else if lifts_readers && !is_broken(ServiceCanary::LiftsReaders) {
+            Action::OverwriteReaders(key.clone())
+        } else {
+            return Ok(());
+        };
+        Err(Error::Denied { client: self.client, action })
     }
 
     pub(super) fn reads(self, entry: &Version<'_>) -> bool {

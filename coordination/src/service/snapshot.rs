@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::floors::Floors;
 use super::items::Item;
 use super::protection::Protected;
 use super::retention::Retention;
-use super::space::{Space, SpaceHead, SpaceId, Stored};
+use super::space::{Origin, Space, SpaceHead, SpaceId, Stored};
 use super::store::{ItemId, Layout, Store};
 use super::switching::Hold;
 use super::{Head, Lanes, Service, Sizes};
@@ -31,8 +32,12 @@ const LEVEL_TAG: &[u8] = b"difato coordination 5\n";
 /// The layout from level 4 on: as the previous one, with the receipts and the unannounced tickets
 /// after the floor.
 const RECEIPTS_TAG: &[u8] = b"difato coordination 6\n";
+/// The layout from level 6 on: as the previous one, with the floors of deleted spaces and each
+/// space's origin after the unannounced tickets.
+const FLOORS_TAG: &[u8] = b"difato coordination 7\n";
 
 type Retentions = BTreeMap<SpaceId, Retention>;
+type Origins = BTreeMap<SpaceId, Origin>;
 
 #[derive(Serialize, Deserialize)]
 struct FirstChunk<'a> {
@@ -54,7 +59,13 @@ fn split_level(first: &[u8]) -> Option<(&'static Rules, u64, &[u8])> {
 }
 
 fn level_tag(rules: &Rules) -> &'static [u8] {
-    if rules.keeps_receipts { RECEIPTS_TAG } else { LEVEL_TAG }
+    if rules.keeps_floors {
+        FLOORS_TAG
+    } else if rules.keeps_receipts {
+        RECEIPTS_TAG
+    } else {
+        LEVEL_TAG
+    }
 }
 
 impl Service {
@@ -77,6 +88,11 @@ impl Service {
         }
         if self.rules.keeps_receipts {
             codec::append(&(&self.receipts, &self.unannounced), &mut first);
+        }
+        if self.rules.keeps_floors {
+            let origins: Origins =
+                self.spaces.all().map(|space| (space.head.id, space.origin)).collect();
+            codec::append(&(&self.floors, origins), &mut first);
         }
         codec::append(&FirstChunk { head, spaces, layout, open_segment }, &mut first);
         if is_large || !lanes.is_empty() {
@@ -108,7 +124,11 @@ impl Service {
         };
         let (floor, rest) = if tag == TAG { (&[0; 8], rest) } else { rest.split_first_chunk()? };
         let ((receipts, unannounced), rest) = match tag {
-            RECEIPTS_TAG => postcard::take_from_bytes(rest).ok()?,
+            RECEIPTS_TAG | FLOORS_TAG => postcard::take_from_bytes(rest).ok()?,
+            _ => (Default::default(), rest),
+        };
+        let ((floors, origins), rest): ((Floors, Origins), _) = match tag {
+            FLOORS_TAG => postcard::take_from_bytes(rest).ok()?,
             _ => (Default::default(), rest),
         };
         let mut defragmentation = Default::default();
@@ -116,7 +136,7 @@ impl Service {
             TAG | RESTORED_TAG => ((codec::parse(rest)?, BTreeMap::new()), BTreeMap::new()),
             LANES_TAG => (codec::parse(rest)?, BTreeMap::new()),
             LARGE_TAG => codec::parse(rest)?,
-            LEVEL_TAG | RECEIPTS_TAG if capacity.is_some() => {
+            LEVEL_TAG | RECEIPTS_TAG | FLOORS_TAG if capacity.is_some() => {
                 let (first, mut all, cuts, last): (_, Retentions, Vec<_>, _) = codec::parse(rest)?;
                 defragmentation = last;
                 (all.len() == cuts.len()).then_some(())?;
@@ -129,6 +149,7 @@ impl Service {
             Store::restore(sizes.segment_bytes, &first.layout, first.open_segment, sealed)?;
         let mut service = Service::without_spaces(sizes, first.head);
         service.revision_floor = u64::from_le_bytes(*floor);
+        service.floors = floors;
         service.lanes = Lanes::new(lanes);
         service.receipts = receipts;
         service.unannounced = unannounced;
@@ -140,7 +161,8 @@ impl Service {
                 let retention = retentions.remove(&head.id);
                 (retention.is_some() == rules.has_retention).then_some(())?;
                 retention.iter().all(|it| it.cut <= head.oldest.saturating_add(1)).then_some(())?;
-                let space = Space { retention, ..Space::new(head, options.into_owned()) };
+                let origin = origins.get(&head.id).copied().unwrap_or_default();
+                let space = Space { retention, origin, ..Space::new(head, options.into_owned()) };
                 service.spaces.insert(name, space);
             }
         }

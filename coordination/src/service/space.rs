@@ -38,6 +38,16 @@ pub(super) struct SpaceHead {
     pub(super) last_number: i64,
 }
 
+/// What a space that was created from level 6 on knows of its beginning. Every snapshot holds it
+/// anew. An older space has the default.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Origin {
+    /// U25: the revision at which the space was created. It is 0 after an import or a conversion.
+    pub(super) first_revision: Revision,
+    /// U26: the space was created for its creator alone, and has since only admitted front ends.
+    pub(super) has_default_rights: bool,
+}
+
 /// A change that is in the store, and not yet in the indexes.
 pub(super) enum Stored<'a> {
     Written(Key, Summary),
@@ -47,6 +57,7 @@ pub(super) enum Stored<'a> {
 
 pub(super) struct Space {
     pub(super) head: SpaceHead,
+    pub(super) origin: Origin,
     pub(super) options: SpaceOptions,
     pub(super) entries: Entries,
     /// With `retention`, it may begin with changes before `head.oldest` that are not freed yet.
@@ -67,6 +78,7 @@ impl Space {
         let (queues, watches) = (Interest::new(), Interest::new());
         Space {
             head,
+            origin: Origin::default(),
             options,
             entries,
             history: History::default(),

@@ -135,8 +135,11 @@ impl Service {
         if let Who::Only(administrators) = &mut options.administer {
             administrators.insert(client);
         }
+        let has_default_rights = self.rules.tracks_default_rights && options.admits_only(client);
         let id =
             self.add_space(name, options, self.rules.has_retention.then(Retention::default))?;
+        self.spaces.get_mut(id).origin.has_default_rights = has_default_rights;
+        self.begin_above_floor((id, name));
         Ok(Answer::Space(self.spaces.get(id).info(name)))
     }
 
@@ -165,17 +168,28 @@ impl Service {
         (id, name): (SpaceId, &str),
         options: SpaceOptions,
     ) -> Result<Answer, Error> {
+        self.admit_options(client, id, &options)?;
+        Ok(Answer::Space(self.apply_options((id, name), options)))
+    }
+
+    /// Checks that the client may give a space these options, and makes room for them.
+    pub(super) fn admit_options(
+        &mut self,
+        client: u32,
+        id: SpaceId,
+        options: &SpaceOptions,
+    ) -> Result<(), Error> {
         self.rights(id, client).to_administer()?;
         if options.bytes > self.spaces.get(id).options.bytes {
             self.check_creator(client)?;
         }
         let space = self.spaces.get(id);
         let indexed = space.entries.len() + space.history.mass_entries as usize;
-        let [old, new] = [&space.options, &options].map(|it| options_bytes(it, indexed));
+        let [old, new] = [&space.options, options].map(|it| options_bytes(it, indexed));
         if new > old {
             self.admit_bytes(new - old)?;
         }
-        Ok(Answer::Space(self.apply_options((id, name), options)))
+        Ok(())
     }
 
     /// Replaces the options, and tells the waits and watches that they concern.
@@ -184,6 +198,8 @@ impl Service {
         (id, name): (SpaceId, &str),
         options: SpaceOptions,
     ) -> SpaceInfo {
+        let space = self.spaces.get_mut(id);
+        space.origin.has_default_rights &= space.options.rights() == options.rights();
         self.replace_options((id, name), options);
         let space = self.spaces.get(id);
         // Clients that have lost a right learn it now, not with the next change.
@@ -204,6 +220,12 @@ impl Service {
         space.entries.track_age(options.drop_oldest);
         space.options = options;
         self.retain_history(id, 0);
+    }
+
+    /// Deletes a space whose entries and revisions no other space takes over.
+    pub(super) fn delete_for_good(&mut self, id: SpaceId, name: &str) -> Answer {
+        self.keep_floor((id, name));
+        self.delete_space(id, name)
     }
 
     pub(super) fn delete_space(&mut self, id: SpaceId, name: &str) -> Answer {

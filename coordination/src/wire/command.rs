@@ -84,6 +84,10 @@ fn is_known(request: &LargeRequest, client: u32, rules: &Rules) -> bool {
         LargeRequest::Recall { .. } => rules.keeps_receipts,
         LargeRequest::Move { step: MoveStep::Dissent, .. } => rules.keeps_move_notes,
         LargeRequest::Move { .. } => rules.knows_moves,
+        LargeRequest::Change(..)
+        | LargeRequest::Admit { .. }
+        | LargeRequest::DeleteIfEmpty(_)
+        | LargeRequest::Configure { .. } => rules.knows_partial_changes,
         LargeRequest::Import { step, .. } => match step {
             ImportStep::Begin { .. }
             | ImportStep::Changes(_)
