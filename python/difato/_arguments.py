@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Collection
 from datetime import timedelta
-from typing import Union
+from typing import Literal, Union
 
 from ._native import Range, join_key
 from .errors import ConfigError, InvalidArgument
@@ -15,6 +15,7 @@ Key = Union[str, bytes, tuple[Field, ...]]
 Keys = Union[Key, Range]
 Value = Union[str, bytes, bytearray, memoryview]
 Time = Union[float, timedelta]
+Clients = Union[Collection[int], Literal["all"]]
 Folder = Union[str, bytes, os.PathLike[str], os.PathLike[bytes]]
 
 REQUEST_SECONDS = 15.0
@@ -110,6 +111,15 @@ def client_ids(name: str, ids: Collection[int] | None) -> list[int] | None:
     if isinstance(ids, Collection) and all(isinstance(id, int) and 0 <= id < 2**32 for id in ids):
         return sorted(set(ids))
     raise InvalidArgument(f"`{name}` is {ids!r}; give client ids, such as [1, 2], or None")
+
+
+def ids_or_all(name: str, clients: Clients) -> list[int] | None:
+    """Client ids in ascending order, or `None` for "all"."""
+    if clients == "all":
+        return None
+    if isinstance(clients, str):
+        raise InvalidArgument(f"`{name}` is {clients!r}; give client ids, such as [1, 2], or 'all'")
+    return client_ids(name, clients)
 
 
 def cluster_folder(dir: Folder | None) -> str:

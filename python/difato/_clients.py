@@ -2,13 +2,24 @@
 
 from __future__ import annotations
 
+import logging
 import operator
 import os
 from functools import partial
 from typing import Literal
 
 from . import _native
-from ._arguments import Folder, Time, Value, client_id, cluster_folder, seconds, to_bytes
+from ._arguments import (
+    Clients,
+    Folder,
+    Time,
+    Value,
+    client_id,
+    cluster_folder,
+    ids_or_all,
+    seconds,
+    to_bytes,
+)
 from ._data import Message, Reply, RequestId, ServerStatus, SpaceInfo, SpaceOptions, to_space_info
 from ._handle import Client, M, Session, operation
 from ._modes import Async, Blocking
@@ -32,9 +43,33 @@ class Connection(Client[M]):
         return Space(self._session, self._native.space(name), name)
 
     @operation
-    async def create_space(self, name: str, options: SpaceOptions | None = None) -> Space[M]:
-        """Creates a space, by default open to all clients. At first only client 0 may."""
-        await self._run(self._native.create_space(name, options or SpaceOptions(None, None, None)))
+    async def create_space(
+        self,
+        name: str,
+        options: SpaceOptions | None = None,
+        *,
+        users: Clients | None = None,
+        plain: bool = False,
+    ) -> Space[M]:
+        """Creates a space for this client and `users`: client ids, or "all".
+
+        `options` set the rights one by one instead. At first only client 0 may create spaces.
+
+        The space is encrypted unless it is `plain`. A folder with the key of client 0 makes a new
+        space key, so save the keys afterwards. Any other folder must have a key for this name.
+        """
+        if options is None:
+            named = [] if users is None else ids_or_all("users", users)
+            admitted = None if named is None else [self.client_id, *named]
+            options = SpaceOptions(admitted, admitted, admitted)
+        elif users is not None:
+            raise InvalidArgument("`options` name the rights; give either `options` or `users`")
+        if await self._run(self._native.create_space(name, options, plain)):
+            logging.getLogger("difato").warning(
+                "the key of the new space %r is only in the cluster's folder; save it with "
+                "`difato cluster save-keys`",
+                name,
+            )
         return self.space(name)
 
     @operation

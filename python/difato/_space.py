@@ -10,10 +10,12 @@ from typing import Any
 
 from . import _native
 from ._arguments import (
+    Clients,
     Key,
     Keys,
     Time,
     Value,
+    ids_or_all,
     key_text,
     optional_seconds,
     prefix,
@@ -97,6 +99,9 @@ class Space(Handle[M]):
 
         The entry ends with `lease`, or after `ttl`. Only `readers` and the writer may read it, and
         `secret` encrypts it for them. With `fence`, it is written only while that lock is held.
+
+        Overwriting a secret needs `secret` again, and overwriting an entry with readers needs
+        `readers`. To lift either, delete the entry first.
         """
         key, value = key_text(key), to_bytes(value)
         if ttl is not None:
@@ -117,7 +122,8 @@ class Space(Handle[M]):
     async def compare_and_set(self, key: Key, expected: Entry | Value | None, value: Value) -> bool:
         """Writes if the key is absent (`None`), has this value, or is still this `Entry`.
 
-        With an `Entry`, the lease, the readers and the encryption stay. Otherwise they are reset.
+        With an `Entry`, the lease, the readers and the encryption stay. With a value, the lease
+        ends, and an entry that has readers is refused.
         """
         put = Put(key, value)
         if isinstance(expected, Entry):
@@ -218,8 +224,33 @@ class Space(Handle[M]):
         return to_space_info(await self._run(self._native.info()))
 
     @operation
+    async def change(
+        self,
+        *,
+        read: Clients | None = None,
+        add: Clients | None = None,
+        take: Clients | None = None,
+        administer: Clients | None = None,
+        owner_only: bool | None = None,
+        max_bytes: int | None = None,
+        per_client: int | None = None,
+        drop_oldest: bool | None = None,
+    ) -> None:
+        """Changes the given options, and keeps the others. A right is client ids, or "all"."""
+        rights = {"read": read, "add": add, "take": take, "administer": administer}
+        named: dict[str, object] = {
+            "owner_only": owner_only,
+            "max_bytes": unsigned("max_bytes", max_bytes),
+            "per_client": unsigned("per_client", per_client),
+            "drop_oldest": drop_oldest,
+        }
+        for right, clients in rights.items():
+            named[right] = None if clients is None else (ids_or_all(right, clients),)
+        await self._run(self._native.change(named))
+
+    @operation
     async def set_options(self, options: SpaceOptions) -> None:
-        """Replaces all options of the space."""
+        """Replaces all options. That can undo another client's change, so prefer `change`."""
         await self._run(self._native.set_options(options))
 
     @operation

@@ -32,9 +32,17 @@ impl Connection {
         self.0.with(|service| Space(Owned::new(service.space_unchecked(&name))))
     }
 
-    fn create_space(&self, name: String, options: SpaceOptions) -> Result<Call> {
+    /// The result says whether the space has got a new key.
+    fn create_space(&self, name: String, options: SpaceOptions, plain: bool) -> Result<Call> {
         let (service, options) = (self.0.get()?, options.into());
-        Ok(Call::new(async move { Ok(service.create_space(&name, options).await.map(drop)?) }))
+        Ok(Call::new(async move {
+            if plain {
+                service.create_plain_space(&name, options).await?;
+                return Ok(false);
+            }
+            service.create_space(&name, options).await?;
+            Ok(service.makes_space_keys())
+        }))
     }
 
     fn delete_space(&self, name: String) -> Result<Call> {

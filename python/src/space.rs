@@ -1,5 +1,6 @@
 //! The requests within a space. Each method checks its arguments and returns a [`Call`].
 
+use coordination_client::admin::{RightChange, SpaceChange, Who};
 use coordination_client::calls::Value;
 use coordination_client::{self as service, Batch};
 use pyo3::prelude::*;
@@ -19,6 +20,42 @@ struct PutOptions {
     readers: Option<Vec<u32>>,
     secret: bool,
     numbered: bool,
+}
+
+/// The arguments of `difato.Space.change`. `None` keeps an option.
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+struct NamedOptions {
+    read: Option<Clients>,
+    add: Option<Clients>,
+    take: Option<Clients>,
+    administer: Option<Clients>,
+    owner_only: Option<bool>,
+    max_bytes: Option<u64>,
+    per_client: Option<u64>,
+    drop_oldest: Option<bool>,
+}
+
+/// A tuple with one item: the client ids, or `None` for all clients.
+type Clients = (Option<Vec<u32>>,);
+
+impl From<NamedOptions> for SpaceChange {
+    fn from(named: NamedOptions) -> SpaceChange {
+        let right = |clients: Option<Clients>| match clients {
+            None => RightChange::Keep,
+            Some((ids,)) => RightChange::Set(ids.map_or(Who::All, Who::only)),
+        };
+        let mut change = SpaceChange::default();
+        change.read = right(named.read);
+        change.add = right(named.add);
+        change.take = right(named.take);
+        change.administer = right(named.administer);
+        change.owner_only = named.owner_only;
+        change.bytes = named.max_bytes;
+        change.per_client = named.per_client.map(Some);
+        change.drop_oldest = named.drop_oldest;
+        change
+    }
 }
 
 #[pyclass(frozen, module = "difato._native")]
@@ -47,6 +84,10 @@ fn set<B, T>(builder: B, value: Option<T>, method: impl FnOnce(B, T) -> B) -> B 
 impl Space {
     fn info(&self) -> Result<Call> {
         self.call(|space| async move { space.info().await.map(SpaceInfo::from) })
+    }
+
+    fn change(&self, named: NamedOptions) -> Result<Call> {
+        self.call(|space| async move { space.change(named.into()).await.map(drop) })
     }
 
     fn set_options(&self, options: SpaceOptions) -> Result<Call> {

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support import command, running
+from support import running
 
 import difato
 
@@ -29,10 +29,10 @@ def log_folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """The tests of entries and of locks also run in an encrypted space."""
+    """The tests of entries and of locks also run in a plain space."""
     if "space" in metafunc.fixturenames:
         both = metafunc.definition.path.stem in ("test_entries", "test_locks")
-        metafunc.parametrize("kind", ["plain", "encrypted"] if both else ["plain"])
+        metafunc.parametrize("kind", ["plain", "encrypted"] if both else ["encrypted"])
 
 
 @pytest.fixture
@@ -40,10 +40,7 @@ def space(folder: Path, kind: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[
     """A new space, which the environment names for other connections and processes."""
     monkeypatch.setenv("DIFATO_DIR", str(folder))
     monkeypatch.setenv("DIFATO_SPACE", name := uuid.uuid4().hex)
-    if kind == "encrypted":
-        command("space", "create", name, "--encrypted", "--client", "0")
-    else:
-        with difato.connect(client=0) as admin:
-            admin.create_space(name)
+    with difato.connect(client=0) as admin:
+        admin.create_space(name, users="all", plain=kind == "plain")
     with difato.connect() as cluster:
         yield cluster.space()

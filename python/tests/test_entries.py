@@ -110,6 +110,30 @@ def test_secrets_and_rights(space: Space) -> None:
         space.get("k")
 
 
+def test_no_put_lifts_a_secret_or_readers(space: Space) -> None:
+    space.put("pw", "old", secret=True, readers=[9])
+    space.put("few", "old", readers=[9])
+    with pytest.raises(difato.Denied, match="secret"):
+        space.put("pw", "new", readers=[9])
+    with pytest.raises(difato.Denied, match="readers"):
+        space.put("pw", "new", secret=True)
+    with pytest.raises(difato.Denied, match="readers"):
+        space.compare_and_set("few", "old", "new")
+    space.delete("pw")
+    space.put("pw", "public")
+
+
+def test_a_change_keeps_the_options_that_it_does_not_name(space: Space) -> None:
+    with difato.connect(client=0) as admin:
+        admin.space().change(add=[0], take=[], max_bytes=2**20)
+        admin.space().change(take="all", owner_only=True)
+        with pytest.raises(difato.InvalidArgument, match="'all'"):
+            admin.space().change(read="everybody")  # type: ignore[arg-type]
+    assert space.info().options == difato.SpaceOptions(
+        None, [0], None, administer=[0], owner_only=True, max_bytes=2**20
+    )
+
+
 def test_bad_arguments_name_their_cause(space: Space) -> None:
     keys: list[difato.Key] = ["", (), "a\\", "int:x", b"\xff", "\ud800", (2**63,), ("a",) * 17]
     for key in keys:

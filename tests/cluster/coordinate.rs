@@ -37,7 +37,7 @@ fn builder() -> Builder {
 }
 
 fn side_by_side(cluster: &Cluster, scenarios: &[fn(&Shell)]) {
-    side_by_side_with(cluster, "", scenarios);
+    side_by_side_with(cluster, "--plain", scenarios);
 }
 
 /// `flags` are those of `space create`.
@@ -66,7 +66,7 @@ impl Shell {
     }
 
     fn create(&self, space: &str, options: &str) -> Shell {
-        self.ok(&format!("space create {space} --client 0 {options}"));
+        self.ok(&format!("space create {space} --client 0 --users all {options}"));
         Shell { dir: self.dir.clone(), space: space.into() }
     }
 

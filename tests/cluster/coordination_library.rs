@@ -7,7 +7,6 @@ use coordination_client::admin::{SpaceOptions, Who};
 use coordination_client::batch::Test;
 use coordination_client::calls::Position;
 use coordination_client::failure::Loss;
-use coordination_client::key_file::{self, KeyFile};
 use coordination_client::{
     Batch, Config, Coordination, Error, Key, Put, Range, Refusal, Space, Watch, key, limits,
     lock_key, pattern, secret,
@@ -15,7 +14,7 @@ use coordination_client::{
 use nix::sys::signal::Signal;
 use testing::processes::clients::runtime;
 use testing::processes::command::{CommandLine, Running};
-use testing::processes::{Builder, Cluster, Folder, PATIENCE, Role, path, until};
+use testing::processes::{Builder, Cluster, PATIENCE, Role, path, until};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -40,19 +39,23 @@ fn connect_with(cluster: &Cluster, client: u32, ttl: Duration, deadline: Duratio
     Coordination::with_config(config.default_lease(ttl).deadline(deadline)).unwrap()
 }
 
-/// Runs a check in a new space, as two clients. With a folder for its key, the space is encrypted.
+async fn create(service: &Coordination, name: &str, encrypted: bool) -> Result<Space, Error> {
+    let options = SpaceOptions::open_to(Who::All);
+    if encrypted {
+        service.create_space(name, options).await
+    } else {
+        service.create_plain_space(name, options).await
+    }
+}
+
+/// Runs a check in a new space, as two clients.
 async fn check(
-    (clients, folder): &([Coordination; 2], Option<&Folder>),
+    (clients, encrypted): &([Coordination; 2], bool),
     name: &str,
     body: impl AsyncFnOnce(&Space, &Space) -> Checked,
 ) {
-    if let Some(folder) = folder {
-        let file = key_file::path(&folder.paths(), name);
-        std::fs::write(&file, &*KeyFile::generate(name, 1).unwrap().to_text()).unwrap();
-        std::fs::set_permissions(file, PermissionsExt::from_mode(0o600)).unwrap();
-    }
-    let a = clients[0].create_space(name, SpaceOptions::open_to(Who::All)).await.unwrap();
-    assert_eq!(a.is_encrypted().unwrap(), folder.is_some());
+    let a = create(&clients[0], name, *encrypted).await.unwrap();
+    assert_eq!(a.is_encrypted().unwrap(), *encrypted);
     let b = clients[1].space(name).await.unwrap();
     timeout(4 * PATIENCE, body(&a, &b)).await.expect(name).expect(name);
 }
@@ -69,7 +72,7 @@ fn the_library_serves_every_use_in_encrypted_spaces() {
 
 fn serves_every_use(cluster: &Cluster, encrypted: bool) {
     runtime().block_on(async {
-        let clients = ([0, 1].map(|id| connect(cluster, id)), encrypted.then_some(&cluster.folder));
+        let clients = ([0, 1].map(|id| connect(cluster, id)), encrypted);
         check(&clients, "entries", entries).await;
         check(&clients, "secrets", secrets).await;
         check(&clients, "tuples", tuples).await;
@@ -259,11 +262,11 @@ async fn cancelled_waits(a: &Space, b: &Space) -> Checked {
 async fn a_replaced_space(a: &Space, b: &Space) -> Checked {
     let (mut watch, old) = (b.watch(key![1]).await?, b.lock("l").await?);
     a.coordination().delete_space(a.name()).await?;
-    a.coordination().create_space(a.name(), SpaceOptions::open_to(Who::All)).await?;
+    create(a.coordination(), a.name(), a.is_encrypted()?).await?;
     let new = a.lock("l").await?;
     a.put(key![1], "").await?;
     assert!(matches!(watch.next().await, Err(Error::SpaceReplaced(_))));
-    assert_eq!(old.token(), new.token());
+    assert!(old.token() < new.token());
     old.release().await?;
     assert_eq!(a.count(lock_key("l")).await?, 1, "the old holder has released the new lock");
     Ok(())

@@ -192,7 +192,7 @@ fn a_command_speaks_on_its_pipes_and_dies_with_the_coordinator(dir: &Path) {
 }
 
 fn mistakes_are_named(dir: &Path) {
-    command(dir, "space create forgetful --client 0 --drop-oldest").run().done();
+    command(dir, "space create forgetful --users all --client 0 --drop-oldest").run().done();
     for (flags, input, cause) in [
         ("", "", "does not know the replica"),
         ("--no-watchdog --fence ./missing", "", "not an executable file"),

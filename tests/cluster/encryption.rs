@@ -140,12 +140,12 @@ fn servers_have_seen(cluster: &Cluster, text: &str) -> bool {
 }
 
 #[test]
-fn one_flag_encrypts_the_first_spaces_or_a_new_one() {
+fn the_first_spaces_and_new_ones_hide_their_values_unless_they_are_plain() {
     let cluster = builder().start();
     let user = User::of(&cluster);
-    let created = user.command("space create team/a --encrypted --client 0").run();
+    let created = user.command("space create team/a --users all --client 0").run();
     assert!(created.stderr.contains("keys/spaces/team+a.key, and no backup has it"), "{created}");
-    user.ok("space create open --client 0");
+    user.ok("space create open --users all --plain --client 0");
     for space in ["default", "etcd", "team/a"] {
         user.ok(&format!("put --space {space} a-visible-key {PASSWORD}"));
         assert_eq!(user.ok(&format!("get --space {space} a-visible-key")), PASSWORD);
@@ -158,9 +158,9 @@ fn one_flag_encrypts_the_first_spaces_or_a_new_one() {
     assert!(servers_have_seen(&cluster, PASSWORD));
 
     let key = user.key_id("team/a");
-    user.fails("space create open --encrypted --client 0", &["difato space encrypt open"]);
-    user.fails("space create team/a --encrypted --client 0", &["exists"]);
-    user.fails("space create denied --encrypted --client 1", &["client 1"]);
+    user.fails("space create open --users all --client 0", &["difato space encrypt open"]);
+    user.fails("space create team/a --users all --client 0", &["exists"]);
+    user.fails("space create denied --users all --client 1", &["client 1"]);
     assert_eq!(key_file::spaces(&Paths::new(&user.dir)), ["default", "etcd", "team/a"]);
     assert_eq!(user.key_id("team/a"), key);
 }
@@ -169,7 +169,7 @@ fn one_flag_encrypts_the_first_spaces_or_a_new_one() {
 fn commands_that_race_to_create_a_space_leave_it_its_key() {
     let cluster = builder().start();
     let user = User::of(&cluster);
-    let racers = [0; 6].map(|_| user.command("space create s --encrypted --client 0").spawn());
+    let racers = [0; 6].map(|_| user.command("space create s --users all --client 0").spawn());
     assert_eq!(racers.map(|it| it.wait().code).iter().filter(|it| **it == Some(0)).count(), 1);
     user.ok("put k v --space s");
 }

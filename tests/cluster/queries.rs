@@ -181,7 +181,7 @@ fn a_long_read_does_not_go_on_in_another_space_of_its_name() {
     let (cluster, runtime) = (start_with_short_pages(), runtime());
     let service = connect(&cluster, &runtime, 0);
     let fill = async || {
-        let space = service.create_space("s", SpaceOptions::open_to(Who::All)).await.unwrap();
+        let space = service.create_plain_space("s", SpaceOptions::open_to(Who::All)).await.unwrap();
         for number in 0..60 {
             space.put(key![number], vec![7; 30_000]).await.unwrap();
         }

@@ -32,10 +32,10 @@ fn a_full_space_is_shown_with_the_command_that_enlarges_it() {
     let folder = &cluster.folder;
     for (name, options) in [
         ("payroll", "--bytes 10000 --per-client 1M --users 0"),
-        ("shared", "--bytes 80000"),
+        ("shared", "--bytes 80000 --users all"),
         ("ring", "--bytes 10000 --per-client 10000 --drop-oldest"),
     ] {
-        run(folder, &format!("space create {name} --client 0 {options}")).done();
+        run(folder, &format!("space create {name} --plain --client 0 {options}")).done();
         run(folder, &format!("put a --client 0 --space {name}")).done();
     }
     let said = await_verdict(folder, "one client's share of the space \"shared\" is 85% full");

@@ -177,11 +177,15 @@ async fn create_spaces(cluster: &TempCluster, list_bytes: u64) -> Result<Vec<Spa
     let service = Coordination::connect(cluster.dir(), Some(0))?;
     // Both spaces and their histories fit, so that no history gives way to the other's.
     service.set_capacity(8 * bytes).await?;
-    cluster.make_space_key(SIDES[1])?;
     let mut spaces = Vec::new();
     for name in SIDES {
         let (per_client, open) = (Some(bytes), SpaceOptions::open_to(Who::All));
-        let space = service.create_space(name, SpaceOptions { bytes, per_client, ..open }).await?;
+        let options = SpaceOptions { bytes, per_client, ..open };
+        let space = if name == SIDES[1] {
+            service.create_space(name, options).await?
+        } else {
+            service.create_plain_space(name, options).await?
+        };
         ensure!(space.key_id().await?.is_some() == (name == SIDES[1]), "a space is not {name}");
         let puts = (0..OUTSTANDING).map(|lane| Put::new(own_key(lane), VALUE));
         space.batch(puts.fold(Batch::default(), Batch::then)).await?;

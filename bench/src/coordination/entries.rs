@@ -77,7 +77,7 @@ impl Filled {
         let (bytes, per_client) = (TOTAL_BYTES, Some(TOTAL_BYTES));
         let options = SpaceOptions { bytes, per_client, ..SpaceOptions::open_to(Who::All) };
         let service = Coordination::connect(cluster.dir(), Some(0))?;
-        let space = service.create_space(SPACE, options).await?;
+        let space = service.create_plain_space(SPACE, options).await?;
         service.set_capacity(2 * TOTAL_BYTES).await?;
         let mut batches = JoinSet::new();
         for first in (0..entries).step_by(GROUP as usize) {

@@ -236,7 +236,7 @@ async fn create(space: &Space) -> Result<()> {
         }
         _ => SpaceOptions { owner_only: true, ..operator_only },
     };
-    match space.coordination().create_space(space.name(), options.clone()).await {
+    match space.coordination().create_plain_space(space.name(), options.clone()).await {
         Err(Error::Refused(Refusal::Exists(_))) => {}
         created => return Ok(created.map(drop)?),
     }

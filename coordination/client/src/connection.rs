@@ -17,7 +17,7 @@ use crate::secrets::Keyring;
 use crate::transport::{Payload, Place, Replied, Transport};
 use crate::{
     Answer, Config, Error, Ignored, Lease, Reach, Reply, Request, Result, Settings, Space,
-    SpaceInfo, SpaceOptions, SpaceRequest, locked,
+    SpaceInfo, locked,
 };
 
 /// A connection to the coordination service. Its clones share it.
@@ -127,19 +127,6 @@ impl Coordination {
             guard: None,
             compares_until: None,
         }
-    }
-
-    /// Creates a space, with this client among its administrators. It is encrypted if this client
-    /// has a [key file](crate::key_file) for it.
-    pub async fn create_space(&self, name: &str, options: SpaceOptions) -> Result<Space> {
-        self.0.driver.keys.read_again(name)?;
-        let space = self.space_unchecked(name);
-        space.ask(SpaceRequest::Create(options)).await.map(|_| space)
-    }
-
-    /// Deletes a space with its entries and leases.
-    pub async fn delete_space(&self, name: &str) -> Result<()> {
-        self.space_unchecked(name).ask(SpaceRequest::Delete).await.map(drop)
     }
 
     /// The spaces in which this client has a right, by name.

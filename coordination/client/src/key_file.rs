@@ -6,6 +6,8 @@
 //! `NAME.next` has the key that the space is about to get. A client that switches to it leaves the
 //! empty file `NAME.ID.used` (S14).
 
+mod fresh;
+
 use std::fs;
 use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::{Path, PathBuf};
@@ -18,6 +20,8 @@ use shared_registers::cluster::{ConfigError, Paths, decode, load_keys, parse_key
 use shared_registers::crypto::Secret;
 use zeroize::Zeroizing;
 
+pub(crate) use self::fresh::LockedKeys;
+pub use self::fresh::counter_after;
 use crate::limits::MAX_KEY_FILE_BYTES;
 use crate::{Error, Request, Result, SpaceRequest};
 
@@ -53,8 +57,13 @@ pub fn used_path(paths: &Paths, space: &str, id: KeyId) -> PathBuf {
 
 /// The keys that have such a file.
 pub fn used_keys(paths: &Paths, space: &str) -> Vec<KeyId> {
+    ids(paths, space, USED)
+}
+
+/// The ids in the names of a space's files with this extension.
+fn ids(paths: &Paths, space: &str, extension: &str) -> Vec<KeyId> {
     let id = |name: &String| name.strip_prefix(space)?.strip_prefix('.')?.parse().ok();
-    stems(paths, USED).iter().filter_map(id).collect()
+    stems(paths, extension).iter().filter_map(id).collect()
 }
 
 /// The spaces that have a file for their present key, by name.

@@ -49,7 +49,7 @@ impl Space {
         expect!(self.ask_large(request).await?, (_, Some(limits)) => limits)
     }
 
-    /// Replaces its limits.
+    /// Replaces all its limits. [`Self::change`] sets single ones.
     pub async fn set_limits(&self, limits: SpaceLimits) -> Result<LimitsInfo> {
         limits.validate()?;
         let request = LargeRequest::Limits(self.name().into(), Some(limits));

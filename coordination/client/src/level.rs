@@ -13,6 +13,11 @@ impl Coordination {
         self.0.driver.transport.check_level().await
     }
 
+    /// Whether the cluster has this level, or a higher one.
+    pub async fn has_level(&self, level: u32) -> Result<bool> {
+        self.0.driver.transport.has_reached(level).await
+    }
+
     /// The level and the use of the capacity, or `None` at level 0. The request is ordered. It
     /// also works before an upgrade is finished.
     pub async fn level(&self) -> Result<Option<LevelInfo>> {

@@ -88,6 +88,7 @@
 // |---|---|
 // | `config`, `identity` | the cluster's files, and one process for each client id |
 // | `connection`, `space` | the two main handles |
+// | `creating`, `changing` | new and deleted spaces, and changes of their options |
 // | `reading`, `writing`, `tuples`, `secrets` | entries |
 // | `querying`, `pages` | reads that pass other calls, and long reads |
 // | `large`, `import` | the limits of a space, and entries from elsewhere |
@@ -132,11 +133,13 @@ macro_rules! awaitable {
 }
 
 mod bundles;
+mod changing;
 mod clock;
 mod comparing;
 mod config;
 mod connection;
 mod conversion;
+mod creating;
 mod driver;
 mod encrypting;
 mod error;
@@ -234,9 +237,11 @@ pub mod admin {
     #[doc(inline)]
     pub use coordination::{
         Compaction, ETCD_SPACE, ImportedChange, ImportedVersion, KeyId, LevelInfo, LimitsInfo,
-        Settings, SpaceInfo, SpaceLimits, SpaceOptions, Who, encryption::SpaceKey,
+        RightChange, Settings, SpaceChange, SpaceInfo, SpaceLimits, SpaceOptions, Who,
+        encryption::SpaceKey,
     };
 
+    pub use crate::changing::{has_right, users};
     pub use crate::conversion::{Conversion, Converted};
     pub use crate::import::Import;
     pub use crate::secrets::sealing_key;

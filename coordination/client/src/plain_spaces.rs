@@ -1,10 +1,10 @@
 //! Keeps a plain value in the client until its space is known to exist and to be plain (S3).
-//! Servers store a request even if they refuse it.
+//! Servers store a request even if they refuse it. Any cluster may have an encrypted space of which
+//! this client has never heard, so every client takes this precaution.
 //!
 //! Each answer to a request without an envelope shows that. Without a recent one, the client asks.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,14 +12,11 @@ use crate::clock::boot_time;
 use crate::limits::{KNOWN_PLAIN_SPACES, PLAIN_SPACE_TIME};
 use crate::transport::{Payload, Place, Replied};
 use crate::{
-    Answer, Batch, Coordination, Error, Operation, Request, Result, Space, SpaceRequest, Subject,
-    Test, locked,
+    Answer, Batch, Error, Operation, Request, Result, Space, SpaceRequest, Subject, Test, locked,
 };
 
 #[derive(Default)]
 pub(crate) struct PlainSpaces {
-    /// Without a sign of encryption, a client sends its values at once.
-    expects_encryption: AtomicBool,
     /// By space: the boot time at which the last request began that found it plain.
     confirmed: Mutex<HashMap<Arc<str>, Duration>>,
     /// A canary: a confirmation holds for ever.
@@ -28,15 +25,6 @@ pub(crate) struct PlainSpaces {
 }
 
 impl PlainSpaces {
-    pub(crate) fn new(expects_encryption: bool) -> PlainSpaces {
-        PlainSpaces { expects_encryption: expects_encryption.into(), ..PlainSpaces::default() }
-    }
-
-    /// Takes note that the cluster has an encrypted space.
-    pub(crate) fn expect_encryption(&self) {
-        self.expects_encryption.store(true, Ordering::Relaxed);
-    }
-
     fn holds_for(&self, space: &str, call_began: Duration) -> bool {
         #[cfg(test)]
         let call_began = if self.never_expires { Duration::ZERO } else { call_began };
@@ -90,25 +78,16 @@ fn operation_has_value(operation: &Operation) -> bool {
     }
 }
 
-impl Coordination {
-    /// Whether the cluster began encrypted, or this client knows of an encrypted space. It then
-    /// sends a plain value only to a space that has just answered as a plain one.
-    pub fn expects_encryption(&self) -> bool {
-        self.0.driver.keys.plain.expects_encryption.load(Ordering::Relaxed)
-    }
-}
-
 impl Space {
     /// Whether a plain value may leave now, without a question to the servers.
     pub(crate) fn takes_plain_values(&self) -> bool {
-        !self.coordination.expects_encryption()
-            || self.driver().keys.plain.holds_for(&self.name, boot_time())
+        self.driver().keys.plain.holds_for(&self.name, boot_time())
     }
 
     /// Sends a payload as it is. If it has a plain value that must not leave, the result is the
     /// refusal that it would have got.
     pub(crate) async fn send(&self, payload: Payload) -> Result<Replied> {
-        if payload.has_envelope() || !self.coordination.expects_encryption() {
+        if payload.has_envelope() {
             return self.send_unchecked(payload).await;
         }
         // Boxed, so that it does not enlarge the future of every request.
@@ -180,7 +159,7 @@ mod tests {
     #[test]
     fn s3_a_confirmation_expires() {
         let outlasts = |never_expires| {
-            let spaces = PlainSpaces { never_expires, ..PlainSpaces::new(true) };
+            let spaces = PlainSpaces { never_expires, ..PlainSpaces::default() };
             note_done(&spaces, true);
             assert!(spaces.holds_for("s", PLAIN_SPACE_TIME / 2));
             spaces.holds_for("s", PLAIN_SPACE_TIME)
@@ -191,7 +170,7 @@ mod tests {
 
     #[test]
     fn s3_imported_values_confirm_a_space_and_a_deletion_ends_that() {
-        let spaces = PlainSpaces::new(true);
+        let spaces = PlainSpaces::default();
         for had_value in [true, true, false] {
             note_done(&spaces, had_value);
             assert_eq!(spaces.holds_for("s", Duration::ZERO), had_value);

@@ -82,7 +82,7 @@ impl Space {
         Ok(self.pin()?.map(|key| key.for_tokens().clone()))
     }
 
-    async fn protection(&self, with_policy: bool) -> Result<Option<Protection>> {
+    pub(crate) async fn protection(&self, with_policy: bool) -> Result<Option<Protection>> {
         let request = LargeRequest::Protection { space: self.name().into(), with_policy };
         let replied = self.coordination.exchange(Payload::large(&request, Place::Any)).await?;
         replied.reply.answer?;

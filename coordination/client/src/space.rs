@@ -11,7 +11,7 @@ use crate::space_keys::Pin;
 use crate::transport::{Place, Replied};
 use crate::{
     Answer, Batch, Changes, Coordination, Executed, Operation, Outcome, Position, Range, Result,
-    Revision, SpaceIdentity, SpaceInfo, SpaceOptions, SpaceRequest,
+    Revision, SpaceIdentity, SpaceInfo, SpaceRequest,
 };
 
 /// One ordered map from keys to values. A clone is cheap.
@@ -40,11 +40,6 @@ impl Space {
     /// Its options, revision and size.
     pub async fn info(&self) -> Result<SpaceInfo> {
         expect!(self.ask(SpaceRequest::Show).await?, (_, Answer::Space(info)) => info)
-    }
-
-    /// Replaces its options.
-    pub async fn set_options(&self, options: SpaceOptions) -> Result<SpaceInfo> {
-        expect!(self.ask(SpaceRequest::Change(options)).await?, (_, Answer::Space(info)) => info)
     }
 
     /// Runs a batch now. A test that fails is no error: see `outcome.passed`.

@@ -60,19 +60,22 @@ impl SpaceKeys {
             known: Mutex::default(),
             switches: AtomicU64::new(0),
             first_next_keys: HashMap::new(),
-            plain: PlainSpaces::new(beginning != Beginning::Plain),
+            plain: PlainSpaces::default(),
             #[cfg(test)]
             canary: None,
         };
         key_file::spaces(paths).iter().for_each(|space| drop(keys.read_again(space)));
         for space in key_file::spaces_with_next_key(paths) {
-            keys.plain.expect_encryption();
             let _ = keys.read_again(&space);
             if let Ok(Some(key)) = keys.next(&space) {
                 keys.first_next_keys.insert(space, key);
             }
         }
         keys
+    }
+
+    pub(crate) fn paths(&self) -> &Paths {
+        &self.paths
     }
 
     pub(crate) fn switches(&self) -> u64 {
@@ -156,9 +159,6 @@ impl SpaceKeys {
             }
             (_, new) => new,
         };
-        if !matches!(pin, Ok(None)) {
-            self.plain.expect_encryption();
-        }
         if known.len() >= KNOWN_PLAIN_SPACES {
             known.retain(|_, (pin, _)| !matches!(pin, Ok(None)));
         }
@@ -204,7 +204,6 @@ impl SpaceKeys {
             Some(Objection::OldPolicy) => Err(Error::OldPolicy),
             Some(Objection::Held) => Err(Error::Held),
             Some(objection) => {
-                self.plain.expect_encryption();
                 // The next request then uses a file that has arrived meanwhile.
                 let _ = self.read_again(space);
                 Err(self.explain(space, objection))

@@ -7,6 +7,9 @@ use crate::{
 
 impl Space {
     /// Creates or replaces an entry. The value is text, bytes or a [`secret`](crate::secret).
+    ///
+    /// Only a secret replaces a secret, and only a put with [readers](PutBuilder::readers) replaces
+    /// an entry that has some. To lift either, delete the entry first.
     pub fn put(&self, key: Key, value: impl Into<Value>) -> PutBuilder {
         let put = Put::new(key, Bytes::new());
         PutBuilder { space: self.clone(), put, value: value.into(), readers: None }
@@ -105,8 +108,12 @@ impl PutBuilder {
                 "a secret is bound to its key, so the service cannot number it; give the whole key",
             ))?,
             Value::Secret(value) => {
-                let (readers, keyring) =
-                    (readers.unwrap_or_default(), &space.coordination.0.keyring);
+                let readers = match readers {
+                    // The service takes an empty list for a put that has named no readers.
+                    Some(none) if none.is_empty() => vec![space.coordination.client_id()],
+                    readers => readers.unwrap_or_default(),
+                };
+                let keyring = &space.coordination.0.keyring;
                 let value = keyring.seal(space.name(), &put.key, &value, &readers)?.into();
                 Content { value, readers: Some(readers), secret: true }
             }

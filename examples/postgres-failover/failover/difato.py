@@ -38,7 +38,7 @@ class Difato:
         ]
         self._wait_for_sequencer()
         create = f"space create {SPACE} --client 0 --users 1-{READER}"
-        workspace.run(self._command(f"{create} --encrypted" if encrypted else create))
+        workspace.run(self._command(create if encrypted else f"{create} --plain"))
 
     def start_front_end(self, name: str, client: int) -> tuple[Process, str]:
         """Starts `difato etcd`, and returns it with its address."""

@@ -23,7 +23,7 @@ fn entries_are_written_read_and_watched() {
 #[test]
 fn encrypted_entries_are_written_read_and_watched() {
     let scenarios = [values, ranges, conditions, watches, queue, stopped_taker, sealed];
-    side_by_side_with(&builder().start(), "--encrypted", &scenarios);
+    side_by_side_with(&builder().start(), "", &scenarios);
 }
 
 #[test]

@@ -48,7 +48,7 @@ fn refusals(shell: &Shell) {
 
 fn rights(shell: &Shell) {
     shell.ok("settings --client 0 --creators 1");
-    let created = shell.json("space create team --read 1-3 --owner-only");
+    let created = shell.json("space create team --read 2-3 --owner-only");
     assert_eq!((&created["read"], &created["add"]), (&json!([1, 2, 3]), &json!([1])));
     let team = Shell { dir: shell.dir.clone(), space: "team".into() };
     team.ok("put k v");
@@ -75,7 +75,7 @@ fn sizes(shell: &Shell) {
     put(shell, "put big", 500 << 10).done();
     assert_eq!(shell.ok("get big").len(), 500 << 10);
 
-    let small = shell.create("small", "--bytes 3K --per-client 2K");
+    let small = shell.create("small", "--plain --bytes 3K --per-client 2K");
     put(&small, "put a", 1200).done();
     assert_sentence(&put(&small, "put b", 1200), 2, "share of the space is full at 2048");
     put(&small, "put b --client 2", 1200).done();

@@ -47,7 +47,7 @@ fn a_new_cluster_has_large_limits_and_so_has_its_restored_backup() {
 }
 
 fn limits_of_a_space(shell: &Shell) {
-    let own = shell.create("own", "--history 1MiB --auto-compaction 2 --per-client 64MiB");
+    let own = shell.create("own", "--plain --history 1MiB --auto-compaction 2 --per-client 64MiB");
     assert_sentence(&put_large(&own, b'a'), 2, "change own --client 0 --max-entry-bytes SIZE");
     let change = |flags: &str| own.json(&format!("space change own --client 0 {flags}"));
     let shown = change("--max-entry-bytes 1.5MiB --bytes 100MiB");

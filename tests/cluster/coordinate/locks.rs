@@ -30,7 +30,7 @@ fn a_command_runs_under_a_lock_as_it_would_alone() {
 #[test]
 fn locks_work_in_an_encrypted_space() {
     let scenarios = [turns, semaphore, fencing, overwritten];
-    side_by_side_with(&builder().start(), "--encrypted", &scenarios);
+    side_by_side_with(&builder().start(), "", &scenarios);
 }
 
 /// Each run finds the lock free, so the previous one has released it.

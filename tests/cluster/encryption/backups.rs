@@ -43,7 +43,7 @@ fn a_backup_has_no_value_and_no_key_and_its_check_names_what_opens_it() {
 fn a_restored_space_is_blocked_until_its_key_is_back_and_an_older_one_needs_the_operators_word() {
     let mut cluster = builder().start();
     let user = User::of(&cluster);
-    user.ok("space create was-plain --client 0");
+    user.ok("space create was-plain --users all --plain --client 0");
     for space in ["default", "etcd", "was-plain"] {
         user.ok(&format!("put k in-{space} --space {space}"));
     }

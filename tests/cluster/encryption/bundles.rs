@@ -10,7 +10,7 @@ fn a_bundle_brings_the_named_keys_and_never_takes_one_back() {
     let cluster = builder().start();
     let operator = User::of(&cluster);
     for space in ["team/a", "b"] {
-        operator.ok(&format!("space create {space} --encrypted --client 0"));
+        operator.ok(&format!("space create {space} --users all --client 0"));
         operator.ok(&format!("put k in-{space} --space {space}"));
     }
     operator.script("difato client export --id 3 --spaces team/a >old").done();

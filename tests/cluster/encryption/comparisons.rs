@@ -145,7 +145,7 @@ fn a_comparison_that_only_reads_is_not_repeated_for_a_busy_value() {
     const READS: u64 = 50;
     let cluster = builder().start();
     let user = User::of(&cluster);
-    user.ok("space create forgetful --encrypted --client 0");
+    user.ok("space create forgetful --users all --client 0");
     runtime().block_on(async {
         let mut limits = SpaceLimits::default();
         limits.history_bytes = Some(0);
@@ -167,7 +167,7 @@ fn a_comparison_that_only_reads_is_not_repeated_for_a_busy_value() {
 fn a_comparison_that_only_reads_has_the_result_or_the_refusal_of_a_plain_space() {
     let cluster = builder().start();
     let user = User::of(&cluster);
-    user.ok("space create plain --plain --client 0");
+    user.ok("space create plain --users all --plain --client 0");
     let under = |name: &str| Range::Under(key![name]);
     let tests = [
         value(key!["a", 1], Compare::Equal, "1"),

@@ -21,7 +21,7 @@ const ENCRYPT: &str = "space encrypt s --client 0";
 fn filled(builder: Builder, entries: i64) -> (Cluster, User) {
     let cluster = builder.start();
     let user = User::of(&cluster);
-    user.ok("space create s --client 0 --per-client 64MiB");
+    user.ok("space create s --users all --plain --client 0 --per-client 64MiB");
     runtime().block_on(async {
         let space = user.connect(2).space_unchecked("s");
         for some in Vec::from_iter(0..entries).chunks(10) {

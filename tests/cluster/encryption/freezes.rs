@@ -51,7 +51,7 @@ async fn a_change_passes_steady_freezes(near: &Space, far: &Space) {
 fn a12_neither_a_slow_request_nor_a_change_starves() {
     let cluster = builder().start();
     let user = User::of(&cluster);
-    user.ok("space create s --client 0 --encrypted");
+    user.ok("space create s --users all --client 0");
     runtime().block_on(async {
         let [near, far] = [1, 2].map(|client| user.connect(client).space_unchecked("s"));
         assert!(slow_request_passes(&near, &far, false).await);

@@ -69,7 +69,7 @@ fn a_bad_key_file_gets_one_sentence_and_sends_no_value() {
     assert!(!servers_have_seen(&cluster, PASSWORD));
 
     // Only the servers can tell this client that the space is encrypted.
-    operator.ok("space create later --encrypted --client 0");
+    operator.ok("space create later --users all --client 0");
     operator.ok("put k stored --space later");
     is_blocked(&app, "later", "is missing");
     let listed = app.ok("space list --json");
@@ -99,7 +99,7 @@ fn status_names_a_damaged_key_and_the_saved_keys_bring_it_back() {
 fn the_dashboard_shows_the_spaces_whose_keys_it_has_and_names_the_others() {
     let cluster = builder().start();
     let operator = User::of(&cluster);
-    operator.ok("space create later --encrypted --client 0");
+    operator.ok("space create later --users all --client 0");
     let _holders = ["default", "later"].map(|space| {
         let line = format!("lock --ttl 1h --space {space} --value in-{space} l -- sleep 600");
         operator.command(&line).spawn()

@@ -196,7 +196,7 @@ fn a_client_refuses_what_all_servers_forge_and_sends_them_no_plaintext() {
 
     for space in ["pretends", "admits"] {
         // The space is created, and the command fails when it reads it back.
-        let said = user.command(&format!("space create {space} --encrypted --client 0")).run();
+        let said = user.command(&format!("space create {space} --users all --client 0")).run();
         assert!(said.code == Some(2) && said.stderr.contains("suspect a break-in"), "{said}");
     }
     put("pretends", "plain");

@@ -33,7 +33,8 @@ fn values_are_compared_and_limited_as_in_a_plain_space() {
     check(async |[space, _]| {
         comparisons(space).await?;
         let options = SpaceOptions::open_to(Who::All);
-        the_largest_entry(space, &space.coordination().create_space("plain", options).await?).await
+        the_largest_entry(space, &space.coordination().create_plain_space("plain", options).await?)
+            .await
     });
 }
 

@@ -1,4 +1,4 @@
-//! A client of an encrypted cluster sends a plain value only to a space that is plain (S3).
+//! A client sends a plain value only to a space that is plain (S3).
 
 use coordination::{ImportedChange, ImportedVersion, Ticket};
 use coordination_client::batch::{Compare, Subject, Test};
@@ -41,7 +41,7 @@ fn a_refused_value_reaches_no_server_and_no_backup() {
     let cluster = builder().start();
     let operator = User::of(&cluster);
     let app = operator.export_to("app", "--id 3");
-    operator.ok("space create newer --encrypted --client 0");
+    operator.ok("space create newer --users all --client 0");
     operator.ok("space create closed --plain --users 0 --client 0");
     for (space, why) in [("defualt", "defualt"), ("newer", "is missing"), ("closed", "may not")] {
         app.fails(&format!("put k {PASSWORD} --space {space}"), &[why]);
@@ -61,7 +61,7 @@ fn running_clients_send_no_value_to_a_space_that_was_encrypted_or_deleted() {
     let operator = User::of(&cluster);
     let app = operator.export_to("app", "--id 3-4");
     for change in ["encrypt", "delete"] {
-        operator.ok(&format!("space create {change} --plain --client 0"));
+        operator.ok(&format!("space create {change} --users all --plain --client 0"));
         let front_end = Etcd::start(app.dir.clone(), change, "--client 4");
         runtime().block_on(async {
             let space = app.connect(3).space(change).await.unwrap();
@@ -70,7 +70,8 @@ fn running_clients_send_no_value_to_a_space_that_was_encrypted_or_deleted() {
             space.wait(Batch::default().then(Put::new(key!["k"], "public"))).await.unwrap();
             space.put(key!["k"], "public").await.unwrap();
 
-            operator.ok(&format!("space {change} {change} --client 0"));
+            let yes = if change == "delete" { "--yes" } else { "" };
+            operator.ok(&format!("space {change} {change} {yes} --client 0"));
             let mut put = front_end.begin("kv/put", &format!("'key': <k>, 'value': <{PASSWORD}>"));
             assert!(put.next()["error"].is_string());
             assert!(space.lock("l").lease(&lease).value(PASSWORD).await.is_err());
@@ -85,11 +86,11 @@ fn running_clients_send_no_value_to_a_space_that_was_encrypted_or_deleted() {
 fn an_import_sends_no_value_to_a_space_that_was_replaced() {
     let cluster = builder().start();
     let operator = User::of(&cluster);
-    operator.ok("space create s --plain --client 0");
+    operator.ok("space create s --users all --plain --client 0");
     runtime().block_on(async {
         let mut import = operator.connect(0).space_unchecked("s").import(1).await.unwrap();
-        operator.ok("space delete s --client 0");
-        operator.ok("space create s --encrypted --client 0");
+        operator.ok("space delete s --yes --client 0");
+        operator.ok("space create s --users all --client 0");
         let new = ImportedVersion { value: PASSWORD.into(), created: 5, version: 1, lease: None };
         import.add(ImportedChange { key: key!["k"], revision: 5, new: Some(new) }).await.unwrap();
         assert!(import.finish(5, Vec::new()).await.is_err());
@@ -101,7 +102,7 @@ fn an_import_sends_no_value_to_a_space_that_was_replaced() {
 fn later_requests_stay_behind_a_value_that_waits_for_the_answer() {
     let cluster = builder().start();
     let operator = User::of(&cluster);
-    operator.ok("space create s --plain --client 0");
+    operator.ok("space create s --users all --plain --client 0");
     runtime().block_on(async {
         let space = operator.connect(1).space_unchecked("s");
         // An empty value need not wait.
@@ -112,28 +113,26 @@ fn later_requests_stay_behind_a_value_that_waits_for_the_answer() {
 }
 
 #[test]
-fn space_create_warns_unless_it_is_told_what_to_make() {
+fn a_plain_space_needs_its_flag_and_a_name_without_a_key() {
     let cluster = builder().start();
     let operator = User::of(&cluster);
-    let said = operator.command("space create db --client 0").run();
-    assert!(said.code == Some(0) && said.stderr.contains("is not encrypted"), "{said}");
-    operator.script(said.stderr.split('`').nth(1).unwrap()).done();
+    operator.ok("space create db --users all --client 0");
     assert_eq!(operator.json("space show db")["encrypted"], true);
 
-    let said = operator.command("space create open --plain --client 0").run();
+    let said = operator.command("space create open --users all --plain --client 0").run();
     assert!(said.code == Some(0) && !said.stderr.contains("encrypted"), "{said}");
     assert_eq!(operator.json("space show open")["encrypted"], false);
     let both = operator.command("space create both --plain --encrypted --client 0").run();
     assert_eq!(both.code, Some(2), "{both}");
-    operator.ok("space delete db --client 0");
-    operator.fails("space create db --plain --client 0", &["db.key", "--plain"]);
+    operator.ok("space delete db --yes --client 0");
+    operator.fails("space create db --users all --plain --client 0", &["db.key", "--plain"]);
 }
 
 #[test]
 fn calls_that_are_not_polled_hold_up_no_other() {
     let cluster = builder().start();
     let operator = User::of(&cluster);
-    operator.ok("space create s --plain --client 0");
+    operator.ok("space create s --users all --plain --client 0");
     runtime().block_on(async {
         let space = operator.connect(1).space_unchecked("s");
         let mut put = space.put(key!["k"], "v").into_future();
@@ -166,7 +165,7 @@ fn calls_that_are_not_polled_give_their_places_in_flight_back() {
 fn a_program_reads_between_the_steps_of_its_import() {
     let cluster = builder().start();
     let operator = User::of(&cluster);
-    operator.ok("space create s --plain --bytes 64MiB --per-client 64MiB --client 0");
+    operator.ok("space create s --users all --plain --bytes 64MiB --per-client 64MiB --client 0");
     runtime().block_on(async {
         let service = operator.connect(0);
         let space = service.space_unchecked("s");

@@ -147,12 +147,11 @@ fn it_never_overwrites_what_has_changed_since_its_question() {
         assert!(said.contains(&format!("since the plan, and left so: {count}")), "{said}");
     }
 
-    user.script("difato space create s --client 0; difato put --space s a old").done();
+    user.script("difato space create s --users all --client 0; difato put --space s a old").done();
     user.ok("put --space s a wrong");
     let (asking, mut keyboard) = user.at_question("--space s --all --overwrite --revision 2");
-    // The new entry gets the revision of the one in the plan.
     user.script(
-        "difato space delete s --client 0; difato space create s --client 0
+        "difato space delete s --yes --client 0; difato space create s --users all --client 0
          difato put --space s a first; difato put --space s a new",
     )
     .done();
@@ -204,6 +203,30 @@ fn it_keeps_readers_reports_new_owners_and_skips_leases_and_the_secrets_of_other
 }
 
 #[test]
+fn it_lifts_neither_a_secret_nor_readers_until_the_entry_is_deleted() {
+    let cluster = builder().start();
+    let user = User::of(&cluster);
+    user.script(
+        "difato put secret old; difato put few old; difato put own old --secret --client 1",
+    )
+    .done();
+    let flags = format!("--all --overwrite --client 1 --revision {}", user.revision());
+    user.script(
+        "difato put secret new --secret --client 1; difato put few new --readers 2 --client 1
+         difato put own new --secret --readers 2 --client 1",
+    )
+    .done();
+    assert_eq!(user.put_back(&flags), json!({ "reset": 1, "restricted": 2, "written": 1 }));
+    assert_eq!(user.ok("get own --client 1"), "old");
+    for key in ["secret", "few", "own"] {
+        user.fails(&format!("get {key} --client 3"), &["may not read"]);
+    }
+    user.ok("delete few");
+    assert_eq!(user.put_back(&flags)["written"], 1);
+    assert_eq!(user.ok("get few --client 3"), "old");
+}
+
+#[test]
 fn a_backup_under_an_earlier_key_comes_back_under_the_new_one() {
     let cluster = builder().start();
     let user = User::of(&cluster);
@@ -237,7 +260,7 @@ fn a_backup_that_calls_an_encrypted_space_plain_needs_the_operators_word() {
     let cluster = builder().start();
     let user = User::of(&cluster);
     user.script(
-        "difato space create s --plain --client 0; difato put bytes:k v --space s
+        "difato space create s --users all --plain --client 0; difato put bytes:k v --space s
          difato backup monday; difato delete bytes:k --space s; difato space encrypt s --client 0",
     )
     .done();
@@ -249,7 +272,7 @@ fn a_backup_that_calls_an_encrypted_space_plain_needs_the_operators_word() {
     assert_eq!(user.put_back(&format!("{flags} --allow-plain"))["written"], 1);
 
     // A client without the folder's rules can make one of the first spaces anew, as a forger would.
-    user.ok("space delete etcd --client 0");
+    user.ok("space delete etcd --yes --client 0");
     Runtime::new().unwrap().block_on(async {
         let plain =
             Request::Space("etcd".into(), SpaceRequest::Create(SpaceOptions::open_to(Who::All)));
@@ -284,7 +307,7 @@ fn bad_input_gets_one_sentence_before_anything_changes() {
     stranger.script("difato put k v; difato backup monday; difato cluster save-keys keys").done();
     user.script(
         "difato put k v; difato put bytes:/a v --space etcd; difato backup monday
-         difato delete k; head -c 5000 monday >cut; difato space create new --client 0",
+         difato delete k; head -c 5000 monday >cut; difato space create new --users all --client 0",
     )
     .done();
     let backup = format!("--backup {}", user.file("monday"));
@@ -306,10 +329,10 @@ fn bad_input_gets_one_sentence_before_anything_changes() {
 
     // Values that were encrypted never go into a plain space.
     user.script(
-        "difato space create vault --encrypted --client 0; difato put k v --space vault
+        "difato space create vault --users all --client 0; difato put k v --space vault
          difato backup tuesday; difato cluster save-keys keys
-         difato space delete vault --client 0; rm c/keys/spaces/vault.*
-         difato space create vault --plain --client 0",
+         difato space delete vault --yes --client 0; rm c/keys/spaces/vault.*
+         difato space create vault --users all --plain --client 0",
     )
     .done();
     let flags = format!("k --space vault --backup {}", user.file("tuesday"));

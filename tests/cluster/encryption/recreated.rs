@@ -11,18 +11,18 @@ use super::{PASSWORD, User, assert_sentence, builder};
 fn s4_a_space_that_is_created_again_gets_a_fresh_key_and_the_old_one_still_opens_its_backup() {
     let cluster = builder().start();
     let user = User::of(&cluster);
-    user.ok("space create s --encrypted --client 0");
+    user.ok("space create s --users all --client 0");
     for flag in ["--encrypted", ""] {
         user.script("rm -rf monday thief; difato put old v --space s; difato backup monday").done();
         user.ok("space encrypt s --client 0 --prepare");
         let (thief, first) = (user.export_to("thief", "--id 3"), user.key_text("s"));
-        user.ok("space delete s --client 0");
+        user.ok("space delete s --yes --client 0");
 
         // A creation that is refused leaves the key as it is.
-        user.fails(&format!("space create s {flag} --client 1"), &["client 1"]);
+        user.fails(&format!("space create s --users all {flag} --client 1"), &["client 1"]);
         assert_eq!(user.key_text("s"), first);
 
-        let created = user.command(&format!("space create s {flag} --client 0")).run();
+        let created = user.command(&format!("space create s --users all {flag} --client 0")).run();
         assert!(created.code == Some(0) && created.stderr.contains("save-keys"), "{created}");
         assert!(!key_file::next_path(&Paths::new(&user.dir), "s").exists());
         user.ok(&format!("put new {PASSWORD} --space s"));
@@ -38,12 +38,12 @@ fn s4_a_space_that_is_created_again_gets_a_fresh_key_and_the_old_one_still_opens
 fn s4_clients_take_the_fresh_key_from_a_folder_that_has_missed_the_last_keys() {
     let cluster = builder().start();
     let user = User::of(&cluster);
-    user.ok("space create s --encrypted --client 0");
+    user.ok("space create s --users all --client 0");
     let colleague = user.export_to("colleague", "--id 0,3");
     user.script("for _ in 1 2; do difato space encrypt s --client 0; done").done();
     let app = user.export_to("app", "--id 3");
-    user.ok("space delete s --client 0");
-    colleague.ok("space create s --client 0");
+    user.ok("space delete s --yes --client 0");
+    colleague.ok("space create s --users all --client 0");
     colleague.export_to("app", "--id 3");
     app.ok("put k v --space s");
     assert_eq!(colleague.ok("get k --space s"), "v");
@@ -54,11 +54,12 @@ fn s4_a_client_that_creates_a_space_again_locks_nobody_out_and_revives_no_key_un
     let cluster = builder().start();
     let user = User::of(&cluster);
     user.ok("settings --creators 3 --client 0");
-    user.ok("space create jobs --encrypted --administer 0,3 --client 0");
+    user.ok("space create jobs --users all --administer 0,3 --client 0");
     let (app, other) = (user.export_to("app", "--id 3"), user.export_to("other", "--id 4"));
     for flag in ["", "--encrypted"] {
-        app.ok("space delete jobs");
-        let created = app.command(&format!("space create jobs {flag} --administer 0,3")).run();
+        app.ok("space delete jobs --yes");
+        let created =
+            app.command(&format!("space create jobs --users all {flag} --administer 0,3")).run();
         assert!(created.code == Some(0) && created.stderr.contains("space encrypt"), "{created}");
         assert_eq!(app.key_text("jobs"), user.key_text("jobs"));
         app.ok("put k v --space jobs");
@@ -76,14 +77,14 @@ fn s4_a_client_that_creates_a_space_again_locks_nobody_out_and_revives_no_key_un
     };
 
     // A revoked client has the key of the deleted space.
-    app.ok("space delete jobs");
+    app.ok("space delete jobs --yes");
     user.ok("client revoke 4");
-    app.ok("space create jobs --administer 0,3");
+    app.ok("space create jobs --users all --administer 0,3");
     mend("the key of the space \"jobs\" may be known to the revoked client 4");
 
     // The application has missed the key that the operator has just made.
-    user.ok("space delete jobs --client 0");
-    app.ok("space create jobs");
+    user.ok("space delete jobs --yes --client 0");
+    app.ok("space create jobs --users all");
     mend("the space \"jobs\" has a replaced key again");
 }
 
@@ -92,10 +93,10 @@ fn put_back_gives_no_entry_a_reader_that_it_lacked_in_the_backup() {
     let cluster = builder().start();
     let user = User::of(&cluster);
     user.script(
-        "difato space create s --encrypted --users 1-3 --client 0
+        "difato space create s --users 1-3 --client 0
          difato put --space s --client 1 open v; difato put --space s --client 1 few v --readers 2
          difato put --space s --client 1 dormant v --readers 5; difato backup monday
-         difato space delete s --client 0; difato space create s --client 0",
+         difato space delete s --yes --client 0; difato space create s --users all --client 0",
     )
     .done();
     let put_back = |flags: &str| {

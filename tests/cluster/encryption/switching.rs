@@ -28,7 +28,7 @@ const ENCRYPT: &str = "space encrypt s --client 0";
 /// The operator of a new space `s`, and a user with client 3.
 fn users(cluster: &Cluster, kind: &str) -> [User; 2] {
     let operator = User::of(cluster);
-    operator.ok(&format!("space create s {kind} --client 0"));
+    operator.ok(&format!("space create s --users all {kind} --client 0"));
     let app = operator.export_to("app", "--id 3");
     [operator, app]
 }
@@ -286,8 +286,8 @@ fn s14_a_client_that_has_switched_never_goes_back() {
         replace_key(&operator);
         assert_eq!(space.get(key!["k"]).await?.unwrap().value, "genuine");
         // The servers now answer as liars would who have the old key.
-        thief.ok("space delete s --client 0");
-        thief.connect(0).create_space("s", SpaceOptions::open_to(Who::All)).await?;
+        thief.ok("space delete s --yes --client 0");
+        thief.connect(0).create_space_with_stored_key("s", SpaceOptions::open_to(Who::All)).await?;
         thief.ok("put k forged --space s --client 0");
         assert!(matches!(space.get(key!["k"]).await, Err(Error::SpaceKey { .. })));
         Ok(())

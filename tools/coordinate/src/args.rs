@@ -183,10 +183,12 @@ pub struct PutArgs {
     /// Keep the lease of the existing entry.
     #[arg(long, group = "lifetime")]
     pub(crate) keep_lease: bool,
-    /// Let only the writer and these clients read the entry, such as 1,4-6.
+    /// Let only the writer and these clients read the entry, such as 1,4-6. To overwrite such an
+    /// entry, give this again, or delete it first.
     #[arg(long, value_name = "CLIENTS", value_parser = who)]
     pub(crate) readers: Option<Who>,
-    /// Encrypt the value for the writer and --readers, so that no server can read it.
+    /// Encrypt the value for the writer and --readers, so that no server can read it. To overwrite
+    /// a secret, give this again, or delete it first.
     #[arg(long)]
     pub(crate) secret: bool,
     /// Append a sequence number to the key, as for a queue, and print the whole key.

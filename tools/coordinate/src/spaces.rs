@@ -10,16 +10,17 @@ use std::cell::Cell;
 use std::path::Path;
 
 use anyhow::Result;
-use cluster_folder::Folder;
-use cluster_folder::shell::quote_path;
 use cluster_tools::error::bad_input;
-use cluster_tools::{capacity, output};
-use coordination_client::admin::{LevelInfo, SpaceInfo, SpaceLimits, SpaceOptions, Who};
-use coordination_client::limits::{DEFAULT_SPACE_BYTES, PLAIN_SPACE_TIME};
+use cluster_tools::{capacity, output, question};
+use coordination_client::admin::{
+    LevelInfo, RightChange, SpaceChange, SpaceInfo, SpaceLimits, SpaceOptions, Who,
+};
+use coordination_client::limits::DEFAULT_SPACE_BYTES;
 use coordination_client::{Coordination, Error, Refusal, Space, key_file};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use shared_registers::cluster::Paths;
+use tokio::task::spawn_blocking;
 
 use crate::print;
 use crate::spaces::args::{LimitFlags, OptionFlags, SettingsArgs, SpaceArgs, SpaceCommand};
@@ -42,9 +43,7 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
         SpaceCommand::Encrypt { name, force, .. } => {
             encryption::check_folder(&dir, name, *force).await?;
         }
-        SpaceCommand::Create { name, encrypted, plain: false, .. }
-            if *encrypted || encryption::has_key_file(&dir, name) =>
-        {
+        SpaceCommand::Create { name, plain: false, .. } => {
             encryption::check_folder(&dir, name, false).await?;
         }
         _ => {}
@@ -67,14 +66,8 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
                 .run(*from, *prepare, *force)
                 .await
         }
-        SpaceCommand::Create { name, encrypted, plain, flags } => {
-            if *plain {
-                check_no_key(&dir, name)?;
-            }
-            let (space, level) = create(service, &dir, (name, *encrypted), flags).await?;
-            if !plain && service.expects_encryption() && !space.is_encrypted()? {
-                warn_of_plain_space(&dir, name);
-            }
+        SpaceCommand::Create { name, plain, flags, .. } => {
+            let (space, level) = create(service, &dir, (name, *plain), flags).await?;
             make_room_and_show(&space, &space.info().await?, flags, level).await
         }
         SpaceCommand::Change { flags, .. } if *flags == OptionFlags::default() => {
@@ -90,18 +83,8 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
             show(as_json, &space, &space.info().await?).await
         }
         SpaceCommand::List => list(as_json, service).await,
-        SpaceCommand::Delete { name } => {
-            service.delete_space(name).await?;
-            let key = key_file::path(&Paths::new(&dir), name);
-            if key.exists() {
-                let at = key.display();
-                output::eprint(&format!(
-                    "{at} stays, for backups; the operator's `difato space create` makes a new key"
-                ));
-            } else if service.expects_encryption() {
-                // S3: running clients take the space for plain until then.
-                tokio::time::sleep(PLAIN_SPACE_TIME).await;
-            }
+        SpaceCommand::Delete { name, yes } => {
+            delete(service, &dir, name, *yes).await?;
             print::result(as_json, &json!({ "deleted": name }), &format!("deleted space {name}"))
         }
     };
@@ -109,7 +92,7 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
     checking::finish(check.filter(|_| has_changed.get()), so_far).await
 }
 
-/// A key file would make the new space an encrypted one.
+/// The clients of a folder with a key file would refuse the plain space.
 fn check_no_key(dir: &Path, name: &str) -> Result<()> {
     let key = key_file::path(&Paths::new(dir), name);
     if !key.exists() {
@@ -122,15 +105,45 @@ fn check_no_key(dir: &Path, name: &str) -> Result<()> {
     )))
 }
 
-fn warn_of_plain_space(dir: &Path, name: &str) {
-    let command = match Folder::is_operators(&Paths::new(dir)) {
-        true => format!("run `difato space encrypt {name} --client 0 --dir {}`", quote_path(dir)),
-        false => "ask the operator to encrypt it".to_owned(),
+async fn delete(service: &Coordination, dir: &Path, name: &str, is_confirmed: bool) -> Result<()> {
+    if is_confirmed {
+        service.delete_space(name).await?;
+    } else if !service.delete_space_if_empty(name).await? {
+        confirm_deletion(service, name).await?;
+        service.delete_space(name).await?;
+    }
+    let key = key_file::path(&Paths::new(dir), name);
+    if key.exists() {
+        let at = key.display();
+        output::eprint(&format!(
+            "{at} stays, for backups; the operator's `difato space create` makes a new key"
+        ));
+    }
+    Ok(())
+}
+
+/// Fails unless the operator agrees to delete the space that has this name now.
+async fn confirm_deletion(service: &Coordination, name: &str) -> Result<()> {
+    // Unlike `Space::info`, the list needs no space key.
+    let find = async || -> Result<SpaceInfo, Error> {
+        let found = service.spaces().await?.into_iter().find(|space| space.name == name);
+        found.ok_or_else(|| Refusal::NoSpace(name.to_owned()).into())
     };
-    output::eprint(&format!(
-        "the space {name:?} is not encrypted, so servers and backups will show its values; before \
-         you store any, {command}; --encrypted or --plain avoids this warning"
-    ));
+    let shown = find().await?;
+    let contents = match shown.entries {
+        0 => "its users of etcd, or the import that is under way".to_owned(),
+        entries => print::counted(entries, "entry"),
+    };
+    let action = format!("delete the space {name} with {contents}");
+    // The connection must go on while the operator thinks.
+    spawn_blocking(move || question::ask_to(&action)).await??;
+    if find().await?.id != shown.id {
+        return Err(bad_input(format!(
+            "nothing was deleted, because the space {name} was replaced since the question; run \
+             this again"
+        )));
+    }
+    Ok(())
 }
 
 async fn list(as_json: bool, service: &Coordination) -> Result<()> {
@@ -149,21 +162,21 @@ async fn list(as_json: bool, service: &Coordination) -> Result<()> {
 async fn create(
     service: &Coordination,
     dir: &Path,
-    (name, encrypted): (&str, bool),
+    (name, plain): (&str, bool),
     flags: &OptionFlags,
 ) -> Result<(Space, Option<LevelInfo>)> {
-    // Who restricts one right does not want the others open to everybody.
-    let restricted = flags.read.is_some() || flags.add.is_some() || flags.take.is_some();
-    let users = if restricted { Who::only([service.client_id()]) } else { Who::All };
-    let options = apply(flags, SpaceOptions::open_to(users));
-    let wanted = limits::apply(&flags.limits, SpaceLimits::default());
+    let named = to_change(flags);
+    let for_creator = SpaceOptions::open_to(Who::only([service.client_id()]));
+    let options = named.applied_to(&for_creator).map_err(Error::from)?;
+    let wanted = named.applied_to_limits(SpaceLimits::default());
     wanted.validate().map_err(Error::from)?;
     let all = with_history(&options, wanted);
     let level = if all > SMALL_SPACE_BYTES { Some(service.capacity().await?) } else { None };
-    let space = if encrypted || encryption::has_key_file(dir, name) {
-        encryption::create(service, dir, name, options).await?
+    let space = if plain {
+        check_no_key(dir, name)?;
+        service.create_plain_space(name, options).await?
     } else {
-        service.create_space(name, options).await?
+        encryption::create(service, dir, name, options).await?
     };
     if flags.limits == LimitFlags::default() {
         return Ok((space, level));
@@ -182,45 +195,21 @@ async fn create(
 /// Also returns the capacity if that may have to grow.
 async fn change(space: &Space, flags: &OptionFlags) -> Result<(SpaceInfo, Option<LevelInfo>)> {
     let (old, old_limits) = (space.info().await?.options, space.limits().await?.limits);
-    let new = apply(flags, old.clone());
-    let new_limits = limits::apply(&flags.limits, old_limits);
+    let change = to_change(flags);
+    // The service applies the change itself. These results only say whether it needs more room.
+    let new = change.applied_to(&old).map_err(Error::from)?;
+    let new_limits = change.applied_to_limits(old_limits);
+    new_limits.validate().map_err(Error::from)?;
     let grows = with_history(&new, new_limits) > with_history(&old, old_limits);
     // Even a smaller size may be more than the capacity holds.
     let may_lack_room = grows || flags.bytes.is_some();
     let level = if may_lack_room { Some(space.coordination().capacity().await?) } else { None };
-    Ok((set(space, old, new, (new_limits != old_limits).then_some(new_limits)).await?, level))
+    Ok((space.change(change).await?, level))
 }
 
 /// The bytes of a full space and its history.
 fn with_history(options: &SpaceOptions, limits: SpaceLimits) -> u64 {
     options.bytes.saturating_add(limits.history_bytes.unwrap_or(options.bytes))
-}
-
-async fn set(
-    space: &Space,
-    old: SpaceOptions,
-    new: SpaceOptions,
-    new_limits: Option<SpaceLimits>,
-) -> Result<SpaceInfo> {
-    let Some(new_limits) = new_limits else {
-        return Ok(space.set_options(new).await?);
-    };
-    new_limits.validate().map_err(Error::from)?;
-    // The default budget follows the size. It must not drop history between the two requests.
-    if new.bytes < old.bytes {
-        space.set_limits(new_limits).await?;
-        return Ok(space.set_options(new).await?);
-    }
-    // The new options may take away the right to set the limits.
-    let administer = old.administer.clone();
-    space.set_options(SpaceOptions { administer, ..new.clone() }).await?;
-    if let Err(error) = space.set_limits(new_limits).await {
-        if space.set_options(old).await.is_err() {
-            output::eprint("the other options were changed");
-        }
-        return Err(error.into());
-    }
-    Ok(space.set_options(new).await?)
 }
 
 async fn show(as_json: bool, space: &Space, info: &SpaceInfo) -> Result<()> {
@@ -239,21 +228,23 @@ async fn show(as_json: bool, space: &Space, info: &SpaceInfo) -> Result<()> {
     print::members(as_json, &object, &names)
 }
 
-fn apply(flags: &OptionFlags, old: SpaceOptions) -> SpaceOptions {
-    let right = |flag: &Option<Who>, old| flag.clone().or(flags.users.clone()).unwrap_or(old);
-    let bytes = flags.bytes.unwrap_or(old.bytes);
-    // A space that is not divided stays so.
-    let share = old.per_client.map(|it| if it >= old.bytes { it.max(bytes) } else { it });
-    SpaceOptions {
-        read: right(&flags.read, old.read),
-        add: right(&flags.add, old.add),
-        take: right(&flags.take, old.take),
-        administer: flags.administer.clone().unwrap_or(old.administer),
-        owner_only: flags.owner_only.unwrap_or(old.owner_only),
-        bytes,
-        per_client: flags.per_client.or(share),
-        drop_oldest: flags.drop_oldest.unwrap_or(old.drop_oldest),
-    }
+/// A change that names exactly the fields of the given flags.
+fn to_change(flags: &OptionFlags) -> SpaceChange {
+    let set = |clients: Option<&Who>| clients.cloned().map_or(RightChange::Keep, RightChange::Set);
+    let or_users = |flag: &Option<Who>| set(flag.as_ref().or(flags.users.as_ref()));
+    let mut change = SpaceChange::default();
+    change.read = or_users(&flags.read);
+    change.add = or_users(&flags.add);
+    change.take = or_users(&flags.take);
+    change.administer = set(flags.administer.as_ref());
+    change.owner_only = flags.owner_only;
+    change.bytes = flags.bytes;
+    change.per_client = flags.per_client.map(Some);
+    change.drop_oldest = flags.drop_oldest;
+    change.max_entry_bytes = flags.limits.max_entry_bytes.map(|size| size.0);
+    change.history_bytes = flags.limits.history.map(|size| size.0);
+    change.compaction = flags.limits.auto_compaction;
+    change
 }
 
 fn to_json(space: &SpaceInfo, encrypted: bool) -> Value {
@@ -281,12 +272,11 @@ pub(super) async fn settings(args: &SettingsArgs) -> Result<()> {
         if let Some(bytes) = args.capacity {
             capacity::set(service, &args.target.dir()?, bytes).await?;
         }
-        let mut settings = service.settings().await?;
-        if args.creators.is_some() || args.max_entry_bytes.is_some() {
-            settings.creators = args.creators.clone().unwrap_or(settings.creators);
-            settings.max_entry_bytes = args.max_entry_bytes.unwrap_or(settings.max_entry_bytes);
-            service.set_settings(settings.clone()).await?;
-        }
+        let settings = if args.creators.is_some() || args.max_entry_bytes.is_some() {
+            service.change_settings(args.creators.clone(), args.max_entry_bytes).await?
+        } else {
+            service.settings().await?
+        };
         let LevelInfo { level, capacity, footprint, data_bytes, .. } = service.capacity().await?;
         let object = json!({
             "level": level,

@@ -121,7 +121,7 @@ impl Transport {
 
     /// Whether the cluster has this level, or a higher one. Code that uses a level above
     /// [`OLDEST_SERVED_LEVEL`] must ask this first, and must do without that level otherwise.
-    async fn has_reached(&self, level: u32) -> Result<bool> {
+    pub(crate) async fn has_reached(&self, level: u32) -> Result<bool> {
         let client = self.client()?;
         let read = StaleRead::Level(level);
         let query = StaleQuery { space: String::new(), is_marked: false, read };

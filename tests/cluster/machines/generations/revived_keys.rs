@@ -61,10 +61,11 @@ fn f8_no_stolen_key_opens_a_space_that_was_deleted_while_all_keys_were_replaced(
                     cp old/keys/spaces/vault.key t/keys/spaces; difato get --dir t --space vault k";
         fleet.ends_with(read, 2, "has a newer key");
     };
-    // The library makes no key, but takes the one in its folder.
+    // A program on a client's machine makes no key, but takes the one in its folder.
     Runtime::new().unwrap().block_on(async {
         let service = Coordination::connect(fleet.site.file("c"), Some(0)).unwrap();
-        service.create_space("vault", SpaceOptions::open_to(Who::All)).await.unwrap();
+        let options = SpaceOptions::open_to(Who::All);
+        service.create_space_with_stored_key("vault", options).await.unwrap();
     });
     check_new_value();
     fleet.run("cmp <(tar -xOf cluster.keys keys/spaces/vault.key) c/keys/spaces/vault.key");

@@ -36,7 +36,7 @@ fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
     let pause = Duration::from_millis(if wall::is_vm() { 500 } else { 5 });
     let check = async {
         let admin = Coordination::connect(fleet.site.file("c"), Some(0))?;
-        admin.create_space("s", SpaceOptions::open_to(Who::All)).await?;
+        admin.create_plain_space("s", SpaceOptions::open_to(Who::All)).await?;
         let (a, b) = (connect(1).space("s").await?, connect(4).space("s").await?);
         a.put(key!["secret"], secret("hunter2")).readers(&[4]).await?;
         let (lock, mut watch) = (a.lock("leader").await?, b.watch(key!["count"]).await?);

@@ -13,9 +13,9 @@ use crate::from_backup::{BackupFlags, SOURCE};
 const DETAILS: &str = "\
 Without a revision or a backup, it lists the deletions of these keys that the history still has.
 Otherwise it shows what it would write, and asks. It never deletes, and never overwrites what has
-changed since it showed its plan. It skips entries with a lease, and other clients' secrets. After a
-failure, run it again. For keys of the etcd API, write --space etcd and bytes:KEY. See
-docs/tasks/undo.md.";
+changed since it showed its plan. It skips entries with a lease, other clients' secrets, and entries
+that have become secret or got readers since. After a failure, run it again. For keys of the etcd
+API, write --space etcd and bytes:KEY. See docs/tasks/undo.md.";
 
 /// `difato put-back`.
 #[derive(Args)]

@@ -56,6 +56,8 @@ pub(super) struct Left {
     pub(super) leased: u64,
     /// Only its writer can write a secret.
     pub(super) secrets: u64,
+    /// They are secret or have readers now, but were not so then. Only a deletion lifts that.
+    pub(super) restricted: u64,
     /// This client may not read them.
     pub(super) unreadable: u64,
     /// Their values in the backup do not open.
@@ -149,6 +151,7 @@ impl Plan {
             _ if !may_read(&old, self.client) => &mut self.left.unreadable,
             Some(present) if present.lease.is_some() => &mut self.left.leased,
             Some(present) if is_foreign_secret(present) => &mut self.left.secrets,
+            Some(present) if would_lift(&old, present) => &mut self.left.restricted,
             Some(_) if !overwrite => return self.left.changed.push(old.key),
             _ => return self.writes.push(Write::new(old, present, self.client)),
         };
@@ -183,6 +186,12 @@ impl Write {
         {
             readers.push(owner);
         }
+        // The service takes a secret with an empty list for a put that has named no readers.
+        if let Some(none) = readers.as_mut().filter(|readers| secret && readers.is_empty())
+            && present.is_some()
+        {
+            none.push(client);
+        }
         let replaces = present.map(|entry| Replaced {
             changed: entry.changed,
             owner: entry.owner,
@@ -195,6 +204,11 @@ impl Write {
     pub(super) fn cost(&self) -> u64 {
         cost(&self.key, &self.content.value, self.content.readers.as_deref())
     }
+}
+
+/// Whether writing the `old` entry would end the secrecy or the readers of the present one.
+fn would_lift(old: &Entry, present: &Entry) -> bool {
+    (present.secret && !old.secret) || (present.readers.is_some() && old.readers.is_none())
 }
 
 fn may_read(entry: &Entry, client: u32) -> bool {

@@ -1,7 +1,7 @@
 //! Refuses a plan that would show an entry to somebody who could not read it in the backup.
 //!
 //! An entry keeps its own readers. But the space's right `read` and etcd's users guard it too, and
-//! those are not put back: a space that was created again is open to all clients, and has no users.
+//! those are not put back: a space that was created again may admit others, and has no users.
 //!
 //! An earlier revision needs no such check, because the history is open to the present readers.
 

@@ -37,12 +37,14 @@ fn write_json(write: &Write) -> Value {
 }
 
 fn plan_json(plan: &Plan) -> Value {
-    let Left { unchanged, ref changed, leased, secrets, unreadable, damaged } = plan.left;
+    let Left { unchanged, ref changed, leased, secrets, restricted, unreadable, damaged } =
+        plan.left;
     let reset = plan.writes.iter().filter(|write| write.replaces.is_some()).count();
     json!({
         "type": "plan", "create": plan.writes.len() - reset, "reset": reset,
         "new_owner": with_new_owner(plan).count(), "unchanged": unchanged, "changed": changed.len(),
         "leased": leased, "secrets": secrets, "unreadable": unreadable, "damaged": damaged,
+        "restricted": restricted,
     })
 }
 
@@ -57,13 +59,18 @@ fn plan_text(plan: &Plan, source: &Source) -> Vec<String> {
         let writes = plan.writes.iter().filter(|write| write.replaces.is_some() == resets);
         lines.extend(list_keys(heading, writes.map(|write| &write.key)));
     }
-    let Left { unchanged, ref changed, leased, secrets, unreadable, damaged } = plan.left;
+    let Left { unchanged, ref changed, leased, secrets, restricted, unreadable, damaged } =
+        plan.left;
     lines.extend(list_keys("Changed, to be left so unless you give --overwrite", changed.iter()));
     let client = plan.client;
     let left = [
         (unchanged, "Unchanged".to_owned()),
         (leased, "Skipped, because they had or have a lease".to_owned()),
         (secrets, "Skipped, because they are other clients' secrets".to_owned()),
+        (
+            restricted,
+            "Skipped, because they are secret or have readers now (delete them first)".to_owned(),
+        ),
         (
             unreadable,
             format!("Skipped, because client {client} may not read them (--client names a reader)"),

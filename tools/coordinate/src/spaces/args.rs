@@ -19,15 +19,16 @@ pub struct SpaceArgs {
 /// The subcommands of `difato space`.
 #[derive(Subcommand)]
 pub(crate) enum SpaceCommand {
-    /// Create a space. This needs --client 0, or a client that `difato settings` allows.
+    /// Create an encrypted space. This needs --client 0, or a client that `difato settings` allows.
     #[command(after_help = NEW_RIGHTS)]
     Create {
         /// The name of the space.
         name: String,
-        /// Encrypt its values on the clients, with a new key in DIR/keys/spaces.
+        /// Encrypt its values on the clients, with a new key in DIR/keys/spaces. This is the
+        /// default.
         #[arg(long)]
         encrypted: bool,
-        /// Leave its values readable for the servers, and do not warn about that.
+        /// Leave its values readable for the servers and in backups.
         #[arg(long, conflicts_with = "encrypted")]
         plain: bool,
         #[command(flatten)]
@@ -63,10 +64,13 @@ pub(crate) enum SpaceCommand {
     },
     /// List the spaces in which this client has a right.
     List,
-    /// Delete a space with all its entries, leases and locks.
+    /// Delete a space with all its entries, leases and locks. It asks unless the space is empty.
     Delete {
         /// The name of the space.
         name: String,
+        /// Do not ask.
+        #[arg(short, long)]
+        yes: bool,
     },
 }
 
@@ -94,8 +98,9 @@ command is interrupted, run it again. Old unencrypted values stay on the servers
 backups. For a while, new backups contain them too. See docs/tasks/encryption.md.";
 
 const NEW_RIGHTS: &str = "\
-Without --users, --read, --add and --take, all clients may use the space. With one of them, each
-right that you do not name goes to the creator alone.";
+Each right goes to the creator and to the clients that you name for it, as in --users 1-3 or --users
+all. With `none`, not even the creator gets it. Only a folder with the key of client 0 makes a new
+space key. Save the keys afterwards, because no backup has them.";
 
 /// The options of a space.
 #[derive(Args, Default, PartialEq)]

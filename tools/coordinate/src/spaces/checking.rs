@@ -8,7 +8,6 @@ use cluster_tools::{catch_up, machines};
 use tokio::task::spawn_blocking;
 
 use super::args::SpaceCommand;
-use super::encryption::has_key_file;
 
 pub(super) struct SpaceCheck {
     check: FinalCheck,
@@ -23,7 +22,7 @@ pub(super) async fn begin(command: &SpaceCommand, dir: &Path) -> Result<Option<S
             let check = FinalCheck::of_space(dir, name);
             (spawn_blocking(|| check.map(FinalCheck::note_access)).await?, Some(name))
         }
-        SpaceCommand::Create { name, encrypted, .. } if *encrypted || has_key_file(dir, name) => {
+        SpaceCommand::Create { name, plain: false, .. } => {
             (FinalCheck::of_space(dir, name), Some(name))
         }
         SpaceCommand::Create { name, flags, .. } | SpaceCommand::Change { name, flags }

@@ -1,4 +1,4 @@
-//! The key of `difato space create --encrypted` (S4).
+//! The key of `difato space create` (S4).
 //!
 //! A new key is on this machine's disk before the servers hear of it. So whenever the command ends,
 //! no data is without its key.
@@ -17,16 +17,10 @@ use coordination_client::failure::Taken;
 use coordination_client::key_file;
 use coordination_client::{Coordination, Error, Refusal, Space};
 use shared_registers::cluster::Paths;
-use shared_registers::ids::ClientId;
 use tokio::task::spawn_blocking;
 
-/// Whether a new space of this name is encrypted even without `--encrypted` (S2).
-pub(crate) fn has_key_file(dir: &Path, name: &str) -> bool {
-    key_file::path(&Paths::new(dir), name).exists()
-}
-
-/// Creates a space with a new key. Only on a client's machine does it get the key that its name has
-/// there already.
+/// Creates a space with a new key. A folder without the key of client 0 makes none, so there the
+/// space gets the key that its name has already, or the command fails.
 pub(crate) async fn create(
     service: &Coordination,
     dir: &Path,
@@ -34,8 +28,7 @@ pub(crate) async fn create(
     options: SpaceOptions,
 ) -> Result<Space> {
     service.check_level().await?;
-    let is_operators = Paths::new(dir).client_keys(ClientId(0)).exists();
-    if !is_operators && has_key_file(dir, name) {
+    if !service.makes_space_keys() {
         return create_with_shared_key(service, name, options).await;
     }
     // Of two commands in this folder, the second must find the space before it touches the key.
@@ -44,7 +37,8 @@ pub(crate) async fn create(
     match service.space_unchecked(name).key_id().await {
         Err(Error::Refused(Refusal::NoSpace(_))) => {}
         Ok(None) => Err(bad_input(format!(
-            "the space {name:?} exists already; to encrypt it, run `difato space encrypt {name}`"
+            "the space {name:?} exists already; to encrypt it, run `difato space encrypt {name} \
+             --client 0`"
         )))?,
         Ok(_) | Err(Error::Refused(Refusal::Denied { .. })) => {
             Err(Error::from(Refusal::Exists(Taken::Space(name.to_owned()))))?
@@ -52,7 +46,7 @@ pub(crate) async fn create(
         Err(error) => Err(error)?,
     }
     let renewed = folder.renew_space_key(name)?;
-    match service.create_space(name, options).await {
+    match service.create_space_with_stored_key(name, options).await {
         Ok(space) => {
             let folder = folder.unlock();
             tell_of_new_key(dir, &key_file::path(&folder.paths, name));
@@ -72,7 +66,7 @@ async fn create_with_shared_key(
     name: &str,
     options: SpaceOptions,
 ) -> Result<Space> {
-    let space = service.create_space(name, options).await?;
+    let space = service.create_space_with_stored_key(name, options).await?;
     output::eprint(&format!(
         "the space {name:?} has the key that this folder had for its name, because a new key would \
          not reach the other clients from here; for a fresh key, ask the operator to run `difato \

@@ -1,11 +1,10 @@
-//! The limits of one space. Flags go in. [`SpaceLimits`], their JSON and advice for a refusal come
-//! out.
+//! Shows the limits of one space as JSON, and adds advice to a refusal that a limit has caused.
 
 use std::time::Duration;
 
 use anyhow::Result;
 use cluster_tools::error::bad_input;
-use coordination_client::admin::{Compaction, LevelInfo, LimitsInfo, SpaceLimits};
+use coordination_client::admin::{Compaction, LevelInfo, LimitsInfo};
 use coordination_client::failure::Measure;
 use coordination_client::limits::{
     LARGE_ENTRY_BYTES, MAX_ENTRY_BYTES, capacity_for_data, data_limit,
@@ -14,22 +13,12 @@ use coordination_client::{Error, Refusal, Space};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
-use super::args::{LimitFlags, SizeOrDefault};
-
 /// The members of [`add_to_json`].
 pub(super) const NAMES: [&str; 4] =
     ["max_entry_bytes", "history_used_bytes", "history_bytes", "auto_compaction"];
 
 /// About the bytes of the numbers that the service stores with an entry or a lease.
 pub(crate) const NUMBERS_BYTES: u64 = 32;
-
-pub(super) fn apply(flags: &LimitFlags, mut limits: SpaceLimits) -> SpaceLimits {
-    let size = |flag: Option<SizeOrDefault>, old| flag.map_or(old, |SizeOrDefault(new)| new);
-    limits.max_entry_bytes = size(flags.max_entry_bytes, limits.max_entry_bytes);
-    limits.history_bytes = size(flags.history, limits.history_bytes);
-    limits.compaction = flags.auto_compaction.unwrap_or(limits.compaction);
-    limits
-}
 
 pub(super) fn add_to_json(object: &mut Value, info: &LimitsInfo) {
     let compaction = match info.limits.compaction {

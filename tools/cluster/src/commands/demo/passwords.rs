@@ -26,7 +26,12 @@ impl Passwords {
         let store = async |name| -> Result<String> {
             let number = getrandom::u64().map_err(|why| anyhow!("no random numbers: {why}"))?;
             let password = search::password(number);
-            let space = admin.create_space(name, SpaceOptions::open_to(Who::All)).await?;
+            let options = SpaceOptions::open_to(Who::All);
+            let space = if name == "plain" {
+                admin.create_plain_space(name, options).await?
+            } else {
+                admin.create_space_with_stored_key(name, options).await?
+            };
             space.put(key!["database"], password.as_str()).await?;
             let stored = space.get(key!["database"]).await?;
             let is_there = stored.is_some_and(|entry| entry.value == password.as_bytes());

@@ -125,11 +125,7 @@ impl Destination {
             SpaceOptions { bytes, per_client: Some(bytes), ..SpaceOptions::open_to(Who::NOBODY) };
         let options = Rights::closed([]).applied_to(size);
         let (service, name) = (self.space.coordination(), self.space.name());
-        if encryption::has_key_file(&self.dir, name) {
-            self.runtime.block_on(encryption::create(service, &self.dir, name, options))?;
-        } else {
-            self.runtime.block_on(service.create_space(name, options))?;
-        }
+        self.runtime.block_on(encryption::create(service, &self.dir, name, options))?;
         Ok(Rights::closed([]))
     }
 
