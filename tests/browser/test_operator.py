@@ -65,7 +65,7 @@ class Operator(BrowserTest):
     def test_what_is_wrong_comes_first_with_what_to_type(self):
         cluster, servers = self.servers("0", "1", "2")
         as_admin = ["--dir", cluster, "--client", "0"]
-        self.difato("space", "create", "jobs", *as_admin, "--plain", "--bytes=1000", "--per-client=1M")
+        self.difato("space", "create", "jobs", *as_admin, "--bytes", "1000", "--per-client", "1M")
         self.difato("put", "a", "v" * 850, *as_admin, "--space", "jobs")
         self.open(cluster)
         self.wait_for_text("#problems code", "difato space change jobs --client 0 --bytes SIZE")

@@ -309,7 +309,7 @@ fn a_service_in_use_is_measured_with_ordered_requests_and_keeps_nothing() {
     );
     cluster.await_delivered(0, 150);
 
-    run("space create vault --encrypted --client 0").done();
+    run("space create vault --users all --client 0").done();
     let in_vault = difato(load.split(' ')).env("DIFATO_SPACE", "vault").measure().done();
     assert!(in_vault.contains("to the space vault") && in_vault.contains("\n4096/4096 "));
 

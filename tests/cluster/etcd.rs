@@ -53,7 +53,8 @@ fn the_api_answers_as_etcd_does() {
     let cluster = cluster();
     for (index, scenario) in scenarios.into_iter().enumerate() {
         let place = Place { dir: cluster.folder.dir.clone(), space: format!("s{index}") };
-        place.command(&format!("space create s{index} --client 0 --per-client 64MiB")).run().done();
+        let flags = "--client 0 --plain --users all --per-client 64MiB";
+        place.command(&format!("space create s{index} {flags}")).run().done();
         scenario(&place.serve(""));
     }
     keys::largest_values(

@@ -43,7 +43,7 @@ replace_a_spaces_key() {
 play_brings_a_replaced_key() {
     say "a front end gets its space's new key, and no other"
     expect 'under key 2-' operator 'difato space encrypt etcd --dir c --client 0'
-    expect '' operator 'difato space create other --dir c --client 0 --encrypted'
+    expect '' operator 'difato space create other --dir c --client 0 --users all'
     expect 'PLAY RECAP' play --limit app "-e '{difato_etcd_spaces: [etcd]}'"
     expect 'id = "2-' as_root app cat $etcd_key
     expect ansible etcdctl get unit

@@ -151,7 +151,7 @@ a_slow_answer_is_no_silence() {
 
 a_space_that_was_made_anew_is_not_opened() {
     signal_at 'copying the space' KILL "$hand_back"
-    expect '' operator 'difato space delete etcd --dir c --client 0
+    expect '' operator 'difato space delete etcd --dir c --client 0 --yes
         difato space create etcd --dir c --client 0 --users none'
     expect_failure "has lost etcd's data" operator "$take_over $machines"
     expect_failure "has lost etcd's data" operator "$hand_back"

@@ -32,7 +32,7 @@ lock_entry() { etcdctl_on web get nightly --prefix --write-out fields | grep -E 
 
 a_front_end_serves_one_space() {
     say "a front end serves only the space of --serve"
-    expect '' operator 'difato space create team --dir c --client 0 --encrypted'
+    expect '' operator 'difato space create team --dir c --client 0 --users 1'
     expect_failure 'there is no space "taem"' operator \
         'difato client setup --dir c 10.0.0.8 --package difato.deb --etcd --serve taem'
     expect 'serves the etcd API for the space team' operator \

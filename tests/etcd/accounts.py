@@ -62,8 +62,9 @@ class Accounts(unittest.TestCase):
 
     def new_space(self, kind="--encrypted"):
         name = f"{os.environ['SUITE']}-{os.getpid()}-{next(numbers)}"
-        difato("space", "create", name, "--client=0", "--bytes=16MiB", "--per-client=16MiB", kind)
-        self.addCleanup(difato, "space", "delete", name, "--client=0")
+        sizes = "--bytes=16MiB", "--per-client=16MiB"
+        difato("space", "create", name, "--client=0", "--users=all", *sizes, kind)
+        self.addCleanup(difato, "space", "delete", name, "--client=0", "--yes")
         return name
 
     def launch(self, *command):

@@ -39,7 +39,7 @@ def run(*command, stdin="", fails=False):
 
 
 def create_space(name, *flags):
-    run(os.environ["DIFATO"], "space", "create", name, "--client=0", KIND, *flags)
+    run(os.environ["DIFATO"], "space", "create", name, "--client=0", "--users=all", KIND, *flags)
 
 
 class Process(subprocess.Popen):

@@ -33,7 +33,7 @@ class Alerts(unittest.TestCase):
         run(os.environ["DIFATO"], "cluster", "init", cls.cluster, "--durability=process", KIND)
         cls.hosts = [cls.start_server("host-agent", server) for server in range(3)]
         cls.guests = [cls.start_server("guest-replica", server) for server in range(3)]
-        cls.difato("space", "create", "alerts", "--client=0", KIND)
+        cls.difato("space", "create", "alerts", "--client=0", "--users=all", KIND)
         cls.fronts = [cls.start_front_end(f"front-{it}") for it in range(2)]
         cls.caller = Caller(cls.fronts[0])
         cls.start_prometheus()

@@ -22,8 +22,7 @@ SMALL_BUDGET = "--memory-budget=128MiB"
 # An eighth of it is for streams.
 SMALL_SHARE = 16 << 20
 NO_WATCH = -1
-# A flag in place of `--encrypted`.
-PLAIN = "--users=all"
+PLAIN = "--plain"
 
 
 class Watcher:
@@ -238,9 +237,9 @@ class Watches(Counting):
             self.write([key])
             watcher = self.watcher(watch)
             self.check(watcher, watch)
-            difato("space", "delete", self.space, "--client=0")
+            difato("space", "delete", self.space, "--client=0", "--yes")
             self.assertTrue(watcher.take().canceled)
-            difato("space", "create", self.space, "--client=0", PLAIN)
+            difato("space", "create", self.space, "--client=0", "--users=all", PLAIN)
 
 
 @only_difato

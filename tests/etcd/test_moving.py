@@ -262,7 +262,9 @@ class Moving(unittest.TestCase):
 
     def test_old_values_take_no_room_and_users_need_a_flag(self):
         space, etcd = f"plain-{self.version[-1]}", self.start_etcd()
-        difato("space", "create", space, "--client=0", "--per-client=100KiB")
+        difato(
+            "space", "create", space, "--client=0", "--plain", "--users=all", "--per-client=100KiB"
+        )
         for _ in range(5):
             # This space is plain, and run.py searches the servers for values of the letter v.
             etcd.put_all([put("one", "p" * 60_000)])

@@ -19,7 +19,7 @@ from accounts import (
 from callers import PROTOCOLS, Caller, prefix
 from harness import PATIENCE_S
 
-PLAIN = "--users=all"
+PLAIN = "--plain"
 
 
 @only_difato
@@ -144,8 +144,8 @@ class Policy(Accounts):
         self.fill()
         backup, space = Path(tempfile.mkdtemp(), "backup"), f"--space={self.space}"
         difato("backup", backup)
-        difato("space", "delete", self.space, "--client=0")
-        difato("space", "create", self.space, "--client=0", "--encrypted")
+        difato("space", "delete", self.space, "--client=0", "--yes")
+        difato("space", "create", self.space, "--client=0", "--users=all")
         put_back = ("put-back", "--all", space, "--backup", backup, "--yes")
         self.assertIn("the backup has users of etcd", difato(*put_back, fails=True))
         self.assertEqual(difato("get", "--all", "--count", space).strip(), "0")
@@ -295,8 +295,8 @@ class Policy(Accounts):
             self.assertIsNotNone(outcome(self.login, "app"))
 
         # The space comes back: first without users, and then with the old ones.
-        difato("space", "delete", self.space, "--client=0")
-        difato("space", "create", self.space, "--client=0", "--encrypted", "--bytes=16MiB")
+        difato("space", "delete", self.space, "--client=0", "--yes")
+        difato("space", "create", self.space, "--client=0", "--users=all", "--bytes=16MiB")
         check_refuses()
         self.import_into(self.space, file)
         check_refuses()

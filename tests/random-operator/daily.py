@@ -83,14 +83,13 @@ def create_space(world: World) -> None:
     if not unused:
         return
     name = world.random.choice(unused)
-    flags = ["--encrypted", "--encrypted", "", "--plain"]
-    flag = "--encrypted" if name in world.keyed else world.random.choice(flags)
-    line = f"difato space create {name} --client 0 {flag}"
+    flags = ["", "--encrypted", "--plain", "--plain"]
+    flag = "" if name in world.keyed else world.random.choice(flags)
+    line = f"difato space create {name} --client 0 --users all {flag}"
     with world.access.replacing(world.access.keys("space", name)):
         result = world.complete(world.operator, line, done="exists already")
-    result.expect(flag or "encrypt" in result.stderr, "a plain space is made without a warning")
-    world.spaces[name] = Space(encrypted=flag == "--encrypted")
-    if flag == "--encrypted":
+    world.spaces[name] = Space(encrypted=flag != "--plain")
+    if flag != "--plain":
         world.forget_next_keys({name})
         world.note_new_key(name)
     advice.remember(world, result, name)
@@ -101,7 +100,7 @@ def create_space(world: World) -> None:
 def delete_space(world: World) -> None:
     name = world.any_space()
     if name in SPACE_NAMES:
-        advice.insist(world, world.operator, f"difato space delete {name} --client 0", name)
+        advice.insist(world, world.operator, f"difato space delete {name} --client 0 --yes", name)
         advice.drop_reminders_to_encrypt(world, name)
         del world.spaces[name]
 

@@ -188,11 +188,11 @@ def replace_space_key(world: TeamWorld) -> None:
 def create_or_delete_space(world: TeamWorld) -> None:
     operator = world.any_operator()
     if SPACE in world.spaces:
-        insist(world, operator, f"difato space delete {SPACE} --client 0")
+        insist(world, operator, f"difato space delete {SPACE} --client 0 --yes")
         world.spaces.remove(SPACE)
         return
     with world.access.replacing(world.access.keys("space", SPACE)):
-        make_key(world, f"difato space create {SPACE} --client 0 --encrypted", operator)
+        make_key(world, f"difato space create {SPACE} --client 0 --users all", operator)
     operator.must(f"difato put greeting {SPACE} --space {SPACE} --client 0")
     world.spaces.append(SPACE)
 

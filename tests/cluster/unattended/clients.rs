@@ -45,7 +45,7 @@ pub(super) struct Clients {
 impl Clients {
     pub(super) fn start() -> Clients {
         until("the space exists", || {
-            difato("space create few --client 0").run();
+            difato("space create few --client 0 --plain --users all").run();
             difato("space show few --client 0").run().code == Some(0)
         });
         let front_end = difato("etcd --client 1 --space few").spawn();

@@ -86,7 +86,7 @@ fn g9_no_restore_begins_with_a_state_that_does_not_load() {
 fn g9_a_restore_with_outdated_saved_keys_names_and_blocks_the_spaces_without_a_key() {
     let fleet = Fleet::encrypted();
     fleet.run(
-        "difato space create --dir c --client 0 --encrypted vault
+        "difato space create --dir c --client 0 --users all vault
          difato put --dir c --space vault k swordfish
          difato space encrypt --dir c --client 0 default
          cp cluster.keys old.keys; difato cluster save-keys --dir c cluster.keys

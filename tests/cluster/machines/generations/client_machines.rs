@@ -74,7 +74,7 @@ fn only_a_machine_of_the_space_holds_its_new_key_back() {
     fleet.catch_up(&said);
     assert_eq!(fleet.run("ssh a difato get k"), "v\n");
 
-    fleet.run("difato space create new --dir c --client 0 --encrypted");
+    fleet.run("difato space create new --dir c --client 0 --users all");
     fleet.run("ssh a difato put k v --space new");
     fleet.ends_with("ssh b difato put k v --space new", 2, "lacks its key");
 }

@@ -101,7 +101,7 @@ fn the_saved_keys_bring_encrypted_spaces_back_and_no_host_gets_their_keys() {
     fleet.change("");
     fleet.run(
         "difato cluster save-keys --dir c cluster.keys; difato put --dir c password swordfish
-         difato space create --dir c --client 0 --encrypted team/a
+         difato space create --dir c --client 0 --users all team/a
          difato put --dir c --space team/a password marlin",
     );
     fleet.run(printed(&fleet.run("difato status --dir c"), "save-keys"));

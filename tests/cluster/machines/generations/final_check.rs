@@ -171,7 +171,7 @@ fn f10_a_machine_that_cannot_read_with_the_new_keys_fails_the_command() {
     let fleet = Fleet::with_two_folders();
     for (command, unreadable) in [
         ("space encrypt etcd --client 0", "the space etcd"),
-        ("space create vault --encrypted --client 0", "the space vault"),
+        ("space create vault --users all --client 0", "the space vault"),
         ("client rotate --ssh 4", "the spaces default, etcd, vault"),
     ] {
         fleet.site.hook(A_DROPS_BUNDLES);

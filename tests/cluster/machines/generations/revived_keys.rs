@@ -24,7 +24,7 @@ impl Fleet {
         fleet.change("");
         fleet.run(
             "difato client setup --dir c a; difato put --dir c k v
-             difato space create vault --dir c --client 0 --encrypted
+             difato space create vault --dir c --client 0 --users all
              difato put --dir c --space vault k old; difato backup --dir c --ssh --no-keys early
              difato cluster save-keys --dir c cluster.keys; cp cluster.keys old.keys
              difato cluster restore-keys --dir old old.keys",
@@ -52,7 +52,7 @@ impl Fleet {
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn f8_no_stolen_key_opens_a_space_that_was_deleted_while_all_keys_were_replaced() {
     let fleet = Fleet::with_thief();
-    fleet.run(&format!("difato space delete vault --dir c --client 0; {REPLACE}"));
+    fleet.run(&format!("difato space delete vault --dir c --client 0 --yes; {REPLACE}"));
     let check_new_value = || {
         fleet.run("ssh a difato put --space vault k new");
         assert_eq!(fleet.run("difato get --dir c --space vault k"), "new\n");
@@ -70,7 +70,10 @@ fn f8_no_stolen_key_opens_a_space_that_was_deleted_while_all_keys_were_replaced(
     check_new_value();
     fleet.run("cmp <(tar -xOf cluster.keys keys/spaces/vault.key) c/keys/spaces/vault.key");
 
-    fleet.run("for verb in delete create; do difato space $verb vault --dir c --client 0; done");
+    fleet.run(
+        "difato space delete vault --dir c --client 0 --yes
+         difato space create vault --dir c --client 0 --users all",
+    );
     check_new_value();
     fleet.run("difato put-back k --dir c --space vault --backup early --overwrite --yes");
     assert_eq!(fleet.run("ssh a difato get --space vault k"), "old\n");
@@ -225,7 +228,7 @@ fn g9_a_restore_without_ssh_names_the_revocation_that_it_has_undone() {
 fn g9_a_replaced_space_key_does_not_return_unnoticed_with_an_older_backup() {
     let fleet = Fleet::with_thief();
     fleet.run(
-        "difato space create open --dir c --client 0 --plain
+        "difato space create open --dir c --client 0 --plain --users all
          rm early; difato backup --dir c --ssh --no-keys early
          for space in vault open; do difato space encrypt $space --dir c --client 0; done
          difato cluster save-keys --dir c cluster.keys; cp cluster.keys new.keys",

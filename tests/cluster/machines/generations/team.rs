@@ -101,7 +101,7 @@ fn f2_a_new_space_key_follows_the_clusters_list_of_machines() {
     let status = fleet.run("difato status --dir d");
     assert!(status.contains("this folder is behind the cluster"), "{status}");
 
-    let create = "difato space create vault --encrypted --dir d --client 0";
+    let create = "difato space create vault --users all --dir d --client 0";
     fleet.ends_with(create, 2, "lacks the present key of client 6");
     let encrypt = "difato space encrypt default --dir d --client 0";
     let said = fleet.ends_with(encrypt, 2, "lacks the present key of client 6");
@@ -117,11 +117,11 @@ fn f2_a_new_space_key_follows_the_clusters_list_of_machines() {
 #[test]
 fn s4_machines_take_the_key_of_a_space_whose_deleted_namesake_the_folder_has_missed() {
     let fleet = Fleet::with_two_folders();
-    let plain_at_first = "create t --dir d --client 0; difato space encrypt t";
-    for (space, creation) in [("s", "create s --encrypted"), ("t", plain_at_first)] {
+    let plain_at_first = "create t --plain --users all --dir d --client 0; difato space encrypt t";
+    for (space, creation) in [("s", "create s --users all"), ("t", plain_at_first)] {
         // The counters of the keys come from the clock, in whole seconds.
         fleet.run(&format!(
-            "difato space create {space} --encrypted --dir c --client 0; created=$(date +%s)
+            "difato space create {space} --users all --dir c --client 0; created=$(date +%s)
              difato space delete {space} --dir c --client 0
              until [ $(date +%s) -gt $created ]; do sleep 0.1; done
              difato space {creation} --dir d --client 0
