@@ -30,7 +30,7 @@ pub fn has_right(options: &SpaceOptions, client: u32) -> bool {
 }
 
 impl Coordination {
-    /// Changes the settings of the service that are `Some`, and keeps the others. Only client 0 may.
+    /// Changes the service's settings that are `Some`, and keeps the others. Only client 0 may.
     pub async fn change_settings(
         &self,
         creators: Option<Who>,

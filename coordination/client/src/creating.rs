@@ -1,8 +1,8 @@
 //! Creates and deletes spaces, with the safe choices as the defaults (S4).
 //!
 //! A new space is encrypted unless the program asks for a plain one. Only a folder with the key of
-//! client 0 makes a new space key. A key from any other folder would reach neither the other clients
-//! nor the saved keys, so the values would be lost with that one machine.
+//! client 0 makes a new space key. A key from any other folder would reach neither the other
+//! clients nor the saved keys, so the values would be lost with that one machine.
 
 use coordination::LargeRequest;
 use coordination::level::SAFE_DEFAULTS_LEVEL;
@@ -20,7 +20,7 @@ use crate::{
 
 impl Coordination {
     /// Creates an encrypted space. Each right goes to the clients that the options name for it, and
-    /// to this client. Only [`Who::NOBODY`] leaves this client out. It always administers the space.
+    /// to this client. Only [`Who::NOBODY`] leaves this client out. It is always an administrator.
     ///
     /// In a folder that [makes space keys](Self::makes_space_keys), the space gets a new key, which
     /// is on the disk before it is used. **Save the keys then**, because no backup has them, and
@@ -40,8 +40,8 @@ impl Coordination {
             Ok(space) => {
                 keys.read_again(name)?;
                 tracing::warn!(
-                    "the only copy of the key of the new space {name:?} is {}; save it with `difato \
-                     cluster save-keys`",
+                    "the only copy of the key of the new space {name:?} is {}; save it with \
+                     `difato cluster save-keys`",
                     key_file::path(keys.paths(), name).display()
                 );
                 Ok(space)
