@@ -44,21 +44,21 @@ const ANSWERS: usize = 500;
 /// A lost request must have been answered at most this long before the power failure.
 const LAST_SECONDS: Duration = Duration::from_secs(10);
 
-struct Answer {
+pub(crate) struct Answer {
     order: u64,
     payload: Vec<u8>,
     at: Instant,
 }
 
 /// A client that keeps running through all power failures.
-struct Sender {
+pub(crate) struct Sender {
     answers: Arc<Mutex<Vec<Answer>>>,
     /// Returns the number of failed requests.
     writer: Background<u64>,
 }
 
 impl Sender {
-    fn start(dir: &Path, id: u32) -> Sender {
+    pub(crate) fn start(dir: &Path, id: u32) -> Sender {
         let mut config = ClientConfig::load(dir, id).unwrap();
         // Detecting the loss of answered requests takes several resends with backoff.
         config.deadline = Duration::from_secs(60);
@@ -98,6 +98,17 @@ impl Sender {
 
     fn answered(&self) -> usize {
         self.answers.lock().unwrap().len()
+    }
+
+    pub(crate) fn await_more(&self, more: usize) {
+        let before = self.answered();
+        until("the client is answered", || self.answered() >= before + more);
+    }
+
+    /// Stops the client, and returns its answers. No request may have failed.
+    pub(crate) fn finish(self) -> Vec<Answer> {
+        assert_eq!(self.writer.finish(), 0, "requests have failed");
+        std::mem::take(&mut *self.answers.lock().unwrap())
     }
 }
 
@@ -201,6 +212,13 @@ fn missing(mut answers: Vec<Answer>, heard: &[(u64, Vec<u8>)]) -> Vec<Answer> {
     let left = answers.split_off(kept);
     assert!(!left.iter().any(is_there), "one is missing, and a later one is there");
     left
+}
+
+/// Asserts that the cluster's log has the requests of these answers, each once, and no other.
+pub(crate) fn assert_all_there(dir: &Path, answers: Vec<Answer>) {
+    let heard = read_messages(dir, 1);
+    assert_eq!(heard.len(), answers.len() + 1, "only the reader's own message comes on top");
+    assert_eq!(missing(answers, &heard).len(), 0, "answered requests are missing");
 }
 
 /// What the servers run.

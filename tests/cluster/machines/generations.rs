@@ -12,6 +12,7 @@ mod final_check;
 mod finish_upgrade;
 mod lagging;
 mod marks;
+mod other_settings;
 mod packages;
 mod previous_release;
 mod programs;

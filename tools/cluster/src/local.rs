@@ -11,5 +11,6 @@ pub(crate) mod program_wish;
 pub(crate) mod progress;
 pub(crate) mod room;
 pub(crate) mod serving;
+pub(crate) mod settings_wish;
 pub mod supervisor;
 pub mod temp_cluster;

@@ -14,6 +14,7 @@ use shared_registers::ids::ClientId;
 
 use crate::clients::operator_keys;
 use crate::cluster_text::ClusterText;
+use crate::cluster_text::planned::PlannedSettings;
 use crate::creation::secret;
 use crate::error::bad_input;
 use crate::open_items::Item;
@@ -182,9 +183,14 @@ impl LockedFolder {
         self.move_to(file.next_settings(file.needs_seal().then_some(&own))?)
     }
 
-    /// The same for a generation that was made from another copy of the folder.
-    pub fn follow(&mut self, signed: &SignedPlan) -> Result<()> {
-        self.move_to(ClusterText::load(&self.paths)?.advanced(signed)?)
+    /// The same for a generation that was made from another copy of the folder. A signed plan has
+    /// only a digest of its settings, so the caller gives those that are `in_force`, if it knows.
+    pub fn follow(&mut self, signed: &SignedPlan, in_force: Option<PlannedSettings>) -> Result<()> {
+        let mut next = ClusterText::load(&self.paths)?.advanced(signed)?;
+        if let Some(in_force) = in_force {
+            next.set_planned(in_force.no_weaker_than(PlannedSettings::of(&self.cluster)))?;
+        }
+        self.move_to(next)
     }
 
     fn move_to(&mut self, settings: ClusterText) -> Result<()> {

@@ -1,6 +1,7 @@
 //! Changes values in the text of a `cluster.toml`. Its comments and its layout stay as they are.
 
 mod lost_lines;
+pub mod planned;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

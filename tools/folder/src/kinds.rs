@@ -67,6 +67,7 @@ const KINDS: &[(&str, &[Rule])] = &[
     ("open-items.json",          &[]),
     ("seen.json",                &[Secret]),
     ("replacing-keys",           &[]),
+    ("restart.toml",             &[]),
     ("weak-settings.toml",       &[]),
     ("served-space",             &[]),
     ("etcd-users.toml",          &[]),

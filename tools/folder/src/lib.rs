@@ -31,6 +31,7 @@
 //! | [`revived_keys`] | the note that a restore has brought replaced keys back |
 //! | [`admin`], [`plan_file`] | the operator's side of a change of generation |
 //! | [`host`], [`next`], `staging` | a host's side of it |
+//! | [`restart`] | new settings for a trial cluster that runs |
 //! | [`state`], [`registers`] | the replicated state, and backups of it |
 //! | [`daily`] | a host's daily backups |
 //! | [`files`], [`error`], [`shell`] | reading single files; errors, and the commands in them |
@@ -67,6 +68,7 @@ pub mod plan_file;
 pub mod programs;
 pub mod registers;
 mod replace;
+pub mod restart;
 pub mod retired;
 pub mod revived_keys;
 pub mod saved_keys;

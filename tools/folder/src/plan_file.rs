@@ -14,6 +14,7 @@ use shared_registers::crypto::{Digest, PublicKey};
 
 use crate::admin::plan_path;
 use crate::cluster_text::ClusterText;
+use crate::cluster_text::planned::PlannedSettings;
 use crate::error::bad_input;
 use crate::files::{cannot_replace, read_text};
 use crate::state::backup::Backup;
@@ -39,7 +40,8 @@ pub struct Attachment {
     pub publics: Vec<PublicKey>,
     /// The text of `keys/clients.key`, or empty. No host starts with an older list.
     pub clients: String,
-    /// The `cluster.toml` that the plan replaces. If it names a program, that is the next one.
+    /// The `cluster.toml` that the plan replaces. Its program and its [`PlannedSettings`] are
+    /// those of the next generation.
     pub settings: String,
     /// That setting of the operator's `server.toml`, for new servers. If it is false, it is left
     /// out of the digest, so that stored plans keep theirs.
@@ -125,6 +127,7 @@ impl PlanFile {
         if let Some(program) = self.new.program() {
             next.set_program(program)?;
         }
+        next.set_planned(PlannedSettings::of(&self.new))?;
         Ok(next)
     }
 

@@ -6,11 +6,13 @@ use std::path::Path;
 use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::admin::plan_path;
+use cluster_folder::cluster_text::planned::PlannedSettings;
 use cluster_folder::plan_file::{PlanFile, replaces};
 use protocol::generation::{SignedPlan, serves};
 
 use super::merging;
 use crate::error::bad_input;
+use crate::health::access::reported;
 use crate::health::outdated::Outdated;
 use crate::health::{STATUS_TIMEOUT, StatusReport, application, is_verified};
 use crate::remote::catalog::HostFiles;
@@ -26,7 +28,7 @@ pub(crate) fn follow_guests(dir: &Path, reports: &[StatusReport]) -> Result<bool
     let newer = Operator::of_plan(dir, &signed)?;
     let reports = runtime.block_on(newer.query_status(STATUS_TIMEOUT));
     let serving = reports.iter().flatten().filter(|it| is_verified(it) && serves(it)).count();
-    Ok(serving > newer.cluster.f && follow(&folder, &signed)?)
+    Ok(serving > newer.cluster.f && follow(&folder, &signed, reported::planned_settings(&reports))?)
 }
 
 /// Gives the folder the program that `f + 1` guests of its generation report (J4). A signed plan has
@@ -62,7 +64,12 @@ pub(super) fn follow_hosts(folder: &Folder, hosts: &[HostFiles]) -> Result<bool>
         return Ok(false);
     };
     if folder.cluster.admin_key().is_some_and(|key| signed.is_signed_by(&key)) {
-        return follow(folder, &signed);
+        let settings = PlannedSettings::of(&host.cluster);
+        let agreeing = hosts.iter().filter(|other| {
+            other.cluster.id() == host.cluster.id()
+                && PlannedSettings::of(&other.cluster) == settings
+        });
+        return follow(folder, &signed, (agreeing.count() > folder.cluster.f).then_some(settings));
     }
     let dir = folder.paths.dir();
     // With a rival list, the folder could not take the new saved keys.
@@ -75,7 +82,7 @@ pub(super) fn follow_hosts(folder: &Folder, hosts: &[HostFiles]) -> Result<bool>
     )))
 }
 
-fn follow(folder: &Folder, signed: &SignedPlan) -> Result<bool> {
+fn follow(folder: &Folder, signed: &SignedPlan, in_force: Option<PlannedSettings>) -> Result<bool> {
     // The command that has made the plan moves the folder.
     let is_own = PlanFile::read(&plan_path(&folder.paths)).is_ok_and(|it| it.signed == *signed);
     if is_own || folder.servers().next().is_some() {
@@ -83,7 +90,7 @@ fn follow(folder: &Folder, signed: &SignedPlan) -> Result<bool> {
     }
     let mut locked = Folder::lock_as_owner(folder.paths.dir())?;
     if locked.cluster.id() == folder.cluster.id() {
-        locked.follow(signed)?;
+        locked.follow(signed, in_force)?;
         output::eprint("this folder has caught up with a change of the servers");
     }
     Ok(true)

@@ -23,6 +23,7 @@ use crate::error::bad_input;
 use crate::health::warnings;
 use crate::local::first_commands::first_commands;
 use crate::local::new_cluster::{Capacity, ClusterSettings, DEFAULT_CLIENTS};
+use crate::local::settings_wish::NO_RETENTION;
 use crate::local::{guest, new_cluster};
 use crate::remote::next_steps;
 use crate::units::mebibytes;
@@ -53,10 +54,9 @@ pub fn run(mut args: InitArgs) -> Result<()> {
     let clients = if is_service { 32 } else { DEFAULT_CLIENTS };
     let chooses_retention = args.retain_messages.is_some() || args.retain_bytes.is_some();
     if chooses_retention && is_service {
-        return Err(bad_input(
-            "nobody can listen to the coordination service, so it has no retention; for a log of \
-             messages, add --application log",
-        ));
+        return Err(bad_input(format!(
+            "{NO_RETENTION}; for a log of messages, add --application log"
+        )));
     }
     let capacity = match args.capacity {
         Some(_) if !is_service => {

@@ -98,9 +98,9 @@ fn explain(error: ClientError, from: Option<From>, last: Option<OrderNumber>) ->
         (Some(last), _) => anyhow!(
             "message {} has expired; the oldest available is {first}. Messages arrived faster \
              than this command or the reader of its output consumed them. Read faster. You can \
-             raise retain_messages and retain_bytes only as far as the guests' memory allows: each \
-             kept message takes memory in every guest, and all guests die together if it runs out \
-             (see docs/reference/sizing-and-ports.md#retention)",
+             raise the retention with `difato cluster change`, but only as far as the guests' \
+             memory allows: each kept message takes memory in every guest, and all guests die \
+             together if it runs out (see docs/reference/sizing-and-ports.md#retention)",
             last.next()
         ),
         (None, Some(From::At(from))) => {

@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use client::admin::StatusError;
+use cluster_folder::cluster_text::planned::PlannedSettings;
 use cluster_folder::fitting::Held;
-use cluster_folder::retired;
+use cluster_folder::{Folder, restart, retired};
 use guest_replica::log;
 use serde_json::json;
 use shared_registers::advice::unset_durability;
@@ -41,7 +42,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(5);
 /// Runs `difato cluster up`.
 pub fn run(args: UpArgs) -> Result<()> {
     log::never_wait();
-    let (paths, operator) = (Paths::new(&args.dir), Operator::load(&args.dir)?);
+    let (paths, mut operator) = (Paths::new(&args.dir), Operator::load(&args.dir)?);
     let guests = program::choose(&paths, &operator.cluster, args.guest.as_deref())?;
     if let Some(warning) = unset_durability(&paths, &operator.cluster) {
         output::eprint_nonblocking(&warning);
@@ -51,39 +52,52 @@ pub fn run(args: UpArgs) -> Result<()> {
     runtime.block_on(async {
         // Catch signals first, so that an early Ctrl-C leaves no child behind.
         let mut interrupt = Interrupt::new()?;
-        let start = Start::new(&paths, &operator.cluster);
-        let mut supervisor = Supervisor::start(&args.dir, &operator.cluster, &guests, None)?;
-        let done = tokio::select! {
-            done = watch(&mut supervisor, &paths, &operator, start, events) => done,
-            () = interrupt.wait() => Ok(()),
-        };
-        let unclean = supervisor.stop();
-        for what in &unclean {
-            output::eprint_nonblocking(what);
-        }
-        done?;
-        if !unclean.is_empty() {
-            bail!("not every process stopped cleanly");
+        loop {
+            let start = Start::new(&paths, &operator.cluster);
+            let mut supervisor = Supervisor::start(&args.dir, &operator.cluster, &guests, None)?;
+            let done = tokio::select! {
+                done = watch(&mut supervisor, &paths, &operator, start, events) => done.map(Some),
+                () = interrupt.wait() => Ok(None),
+            };
+            let unclean = supervisor.stop();
+            for what in &unclean {
+                output::eprint_nonblocking(what);
+            }
+            match done? {
+                Some(settings) => {
+                    output::eprint_nonblocking("restarting all servers with the new settings");
+                    Folder::lock(&args.dir)?.edit(|text| text.set_planned(settings))?;
+                    operator = Operator::load(&args.dir)?;
+                }
+                None if unclean.is_empty() => break,
+                None => bail!("not every process stopped cleanly"),
+            }
         }
         events.stopped();
         Ok(())
     })
 }
 
-/// Reports health changes and process exits. Returns only if the cluster [cannot start](Start).
+/// Reports health changes and process exits. Fails if the cluster [cannot start](Start), and
+/// returns the new settings when `cluster change` asks for a restart.
 async fn watch(
     supervisor: &mut Supervisor,
     paths: &Paths,
     operator: &Operator,
     mut start: Start,
     events: Events,
-) -> Result<()> {
+) -> Result<PlannedSettings> {
     let (cluster, mut has_served) = (&operator.cluster, false);
     let boot = if supervisor.has_machines() { MACHINES_BOOT } else { Duration::ZERO };
     let mut reported = Reported { last: None, since: Instant::now() + boot };
     let mut ask_at = Instant::now();
     let mut is_fitted = false;
     loop {
+        if restart::is_requested(paths)
+            && let Some(settings) = Folder::lock(paths.dir())?.take_restart()?
+        {
+            return Ok(settings);
+        }
         for death in supervisor.deaths() {
             match death.bad_input() {
                 // R6: the others continue without a retired server, and its guest has no host.

@@ -148,8 +148,9 @@ fn build_config(
     limits.retain_messages = wanted.retain_messages.unwrap_or(limits.retain_messages);
     limits.retain_bytes = wanted.retain_bytes.unwrap_or(limits.retain_bytes);
     cluster.timing.spin_us = wanted.spin_us;
-    // A user's program may ask for the time in any later version, and would then never get it.
-    cluster.lease_clock = cluster.program().is_some();
+    // Without the clock, no lease of a user's program would ever end. Such a program can also take
+    // the place of `log` or `kv`. Only `echo-sized`, which is for benchmarks, saves the stamps.
+    cluster.lease_clock = cluster.application != "echo-sized";
     if cluster.application == coordination::NAME {
         configure_coordination(&mut cluster, signing);
     }
@@ -158,7 +159,6 @@ fn build_config(
 
 /// Sets what the coordination service needs. `signing` has the clients' signing keys.
 fn configure_coordination(cluster: &mut Cluster, signing: &[Secret]) {
-    cluster.lease_clock = true;
     cluster.sealing_keys = signing.iter().map(coordination_client::admin::sealing_key).collect();
     // The shortest lease is proportional to this.
     cluster.timing.change_cap_ms = 600;

@@ -56,6 +56,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
         }
     }
     backup.complete(saved.as_ref(), None)?;
+    saved.iter().try_for_each(|saved| backup.archive.config.keep_planned(&saved.cluster))?;
     backup.settings().weaker_defaults().iter().for_each(|warning| output::eprint(warning));
     if let Some(digest) = wish.for_restore(&backup)? {
         let lacking = format!(

@@ -11,6 +11,7 @@ use shared_registers::ids::OrderNumber;
 
 use crate::health::operator_folder::read_saved_keys;
 use crate::local::program_wish::ProgramWish;
+use crate::local::settings_wish::SettingsWish;
 use crate::remote::unit;
 use crate::units;
 
@@ -44,6 +45,8 @@ pub struct ChangeArgs {
     pub(crate) older_clients: bool,
     #[command(flatten)]
     pub(crate) program: ProgramArgs,
+    #[command(flatten)]
+    pub(crate) settings: SettingsWish,
     /// Do not ask before the change.
     #[arg(long)]
     pub(crate) yes: bool,
@@ -64,7 +67,8 @@ const CHANGE: &str = "\
 After `cluster init`, this sets the cluster up. Every server gets new keys, which its host makes.
 The data stays, and running clients follow. More than half of the present servers must stay, except
 with --backup. Each machine needs ssh as root, or sudo without a password. After a failure, run the
-command again. See docs/tasks/new-keys.md.";
+command again. A trial cluster can change only its durability, its retention and its lease clock,
+and needs no ssh for that. See docs/tasks/new-keys.md.";
 
 /// `--keys`.
 #[derive(Args)]
@@ -94,6 +98,10 @@ pub(crate) struct ProgramArgs {
 }
 
 impl ProgramArgs {
+    pub(super) fn names_program(&self) -> bool {
+        self.guest.is_some()
+    }
+
     pub(super) fn read(&self) -> anyhow::Result<ProgramWish> {
         ProgramWish::read(self.guest.as_deref(), self.replay)
     }
@@ -125,6 +133,8 @@ pub struct PlanArgs {
     pub(crate) older_clients: bool,
     #[command(flatten)]
     pub(crate) program: ProgramArgs,
+    #[command(flatten)]
+    pub(crate) settings: SettingsWish,
 }
 
 /// `difato cluster seal`.

@@ -7,12 +7,14 @@ mod clients;
 mod earlier_keys;
 pub(crate) mod rehearsal;
 mod switching;
+mod trial;
 
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
 use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path, replacing_path};
+use cluster_folder::cluster_text::planned::PlannedSettings;
 use cluster_folder::daily::settings::BackupPolicy;
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::programs::Program;
@@ -30,7 +32,7 @@ use super::newer_keys::NewerKeys;
 use super::offer::Offer;
 use super::{capacity, planning, program, replaced, restoring, sealing};
 use crate::catch_up::{self, confirming};
-use crate::commands::generation::description::describe;
+use crate::commands::generation::description::{describe, describe_settings};
 use crate::commands::generation::lost_folder;
 use crate::error::bad_input;
 use crate::health::{is_verified, last_upgrade, operator_folder, revived_keys};
@@ -45,6 +47,9 @@ use crate::{addresses, output, remote};
 
 /// Runs `difato cluster change`.
 pub fn run(args: &ChangeArgs) -> Result<()> {
+    if let Some(folder) = trial::folder_to_change(args) {
+        return trial::run(&folder, args);
+    }
     args.package.as_deref().map_or(Ok(()), package::check)?;
     let wish = args.program.read()?;
     let saved = args.keys.read()?;
@@ -199,7 +204,8 @@ fn unfinished(
     }
     let same_hosts = servers.is_none_or(|servers| hosts(servers) == hosts(&file.new.servers));
     let same_program = wish.digest().is_none_or(|digest| file.new.program() == Some(digest));
-    if same_hosts && same_program && restores == args.backup.is_some() {
+    let same_settings = args.settings.applied_to(&file.new)? == PlannedSettings::of(&file.new);
+    if same_hosts && same_program && same_settings && restores == args.backup.is_some() {
         ssh::check_sudo(&file.new.servers)?;
         say(&format!("Continuing the plan of {} in plan.toml.", date(file.plan().time.0)));
         if restores {
@@ -212,8 +218,9 @@ fn unfinished(
             let steps = describe(&file, admin, &[]) + &replaced::announce(admin, &file);
             output::print(&(steps + &question))?;
             confirm()?;
-        } else if let Some(sentence) = program::describe(admin.cluster.program(), &file) {
-            say(&sentence);
+        } else {
+            let program = program::describe(admin.cluster.program(), &file);
+            program.iter().chain(&describe_settings(&file, admin)).for_each(|line| say(line));
         }
         provide_wall(&file, args)?;
         if restores {
@@ -235,7 +242,7 @@ fn plan(
     let unchanged = |error: anyhow::Error| error.context("the cluster was not changed");
     let offers = collect_offers(servers).map_err(unchanged)?;
     let restored = backup.map(|it| it.describe()).unwrap_or_default();
-    let file = planning::make(admin, &offers, backup, wish)?;
+    let file = planning::make(admin, &offers, backup, (wish, &args.settings))?;
     let mut leaving = Vec::new();
     if file.needs_seal() {
         sealing::check_sealable(admin, &file).map_err(unchanged)?;

@@ -1,6 +1,7 @@
 //! Tells the operator what a plan will do.
 
 use cluster_folder::admin::Admin;
+use cluster_folder::cluster_text::planned::PlannedSettings;
 use cluster_folder::plan_file::PlanFile;
 use protocol::generation::Origin;
 use shared_registers::cluster::Durability;
@@ -8,6 +9,7 @@ use shared_registers::cluster::Durability;
 use super::offer::Offer;
 use super::{new_settings, program};
 use crate::health::warnings;
+use crate::local::settings_wish::describe_changes;
 use crate::remote::ssh;
 use crate::units::mebibytes;
 
@@ -48,6 +50,11 @@ fn describe_pause(file: &PlanFile, has_machines: bool) -> String {
     format!("Requests will pause for about {least} to {most} s{state}{boot}.{locks}")
 }
 
+/// A sentence for each setting that the plan changes.
+pub(super) fn describe_settings(file: &PlanFile, admin: &Admin) -> Vec<String> {
+    describe_changes(PlannedSettings::of(&admin.cluster), PlannedSettings::of(&file.new))
+}
+
 /// What the plan does to the present generation. A plan of an earlier run comes without offers.
 pub(super) fn describe(file: &PlanFile, admin: &Admin, offers: &[Offer]) -> String {
     let present = &admin.cluster;
@@ -67,6 +74,9 @@ pub(super) fn describe(file: &PlanFile, admin: &Admin, offers: &[Offer]) -> Stri
         text += &format!("\n  the present {} leaves", ssh::name(server));
     }
     if let Some(sentence) = program::describe(program::present(admin, offers), file) {
+        text += &format!("\n{sentence}");
+    }
+    for sentence in describe_settings(file, admin) {
         text += &format!("\n{sentence}");
     }
     let is_quick =

@@ -9,6 +9,7 @@ use anyhow::Result;
 use client::directory;
 use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::clients::KeyFiles;
+use cluster_folder::cluster_text::planned::PlannedSettings;
 use cluster_folder::plan_file::replaces;
 use cluster_folder::saved_keys::SavedKeys;
 use cluster_folder::state::backup::Backup;
@@ -154,8 +155,10 @@ fn follow_backup(admin: &Admin, backup: &Backup) -> Result<()> {
     let is_newer = |it: &SignedPlan| {
         it.is_signed_by(&admin.key.public()) && replaces(&it.plan, &admin.cluster)
     };
-    let newer = SignedPlan::of(&backup.settings().cluster()?)?.filter(is_newer);
-    newer.map_or(Ok(()), |signed| admin.lock()?.follow(&signed))
+    let cluster = backup.settings().cluster()?;
+    let newer = SignedPlan::of(&cluster)?.filter(is_newer);
+    newer
+        .map_or(Ok(()), |signed| admin.lock()?.follow(&signed, Some(PlannedSettings::of(&cluster))))
 }
 
 fn follow_servers(admin: &Admin) -> Result<()> {

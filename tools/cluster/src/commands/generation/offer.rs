@@ -32,6 +32,8 @@ const SETTINGS: &str = "# Has the settings:";
 /// Without this comment, an operator's command of 0.7.0 would take the host for an older one, and
 /// make a plan with which the writes of `log` and `kv` wait for more syncs.
 const ALLOWS_MARKS: &str = "# Has the file one-sync: true";
+/// A host of 0.7.0 lacks this comment. It keeps its own settings, whatever the plan has (G11).
+const TAKES_SETTINGS: &str = "# Takes the settings of a plan: true";
 
 /// What a host tells the operator.
 pub(super) struct Offer {
@@ -47,6 +49,8 @@ pub(super) struct Offer {
     pub(super) known: KnownToHost,
     /// Serves only to name a difference. Missing on a new machine.
     pub(super) settings: Option<Settings>,
+    /// See [`TAKES_SETTINGS`].
+    pub(super) takes_settings: bool,
 }
 
 /// The part of an [`Offer`] that is TOML. The rest is in comments.
@@ -124,7 +128,18 @@ impl Offer {
         let known = KnownToHost::find_in(text);
         let settings = text.lines().find_map(|line| line.strip_prefix(SETTINGS));
         let settings = settings.and_then(|json| serde_json::from_str(json).ok());
-        Ok(Offer { key, trusted, payload, server, room, processor, known, settings })
+        let takes_settings = text.contains(TAKES_SETTINGS);
+        Ok(Offer {
+            key,
+            trusted,
+            payload,
+            server,
+            room,
+            processor,
+            known,
+            settings,
+            takes_settings,
+        })
     }
 
     pub(super) fn addresses(&self, id: u16) -> Result<ServerAddresses> {
@@ -186,7 +201,8 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
     let key = folder.make_next_key()?.public();
     let offer = toml::to_string_pretty(&Text { key, trusted, payload, server })?;
     let processor = format!("{PROCESSOR} {}", std::env::consts::ARCH);
-    let comments = [processor, ALLOWS_MARKS.to_owned(), room.to_comment()];
+    let comments =
+        [processor, TAKES_SETTINGS.to_owned(), ALLOWS_MARKS.to_owned(), room.to_comment()];
     let comments: Vec<String> = settings.into_iter().chain(known).chain(comments).collect();
     output::print(&(offer + &comments.join("\n")))
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use cluster_folder::admin::{Admin, plan_path};
+use cluster_folder::cluster_text::planned::PlannedSettings;
 use cluster_folder::cluster_text::{ClusterText, check_addresses, first_id};
 use cluster_folder::files::read_text;
 use cluster_folder::plan_file::{Attachment, PlanFile};
@@ -29,6 +30,7 @@ use crate::commands::generation::description::describe;
 use crate::commands::generation::{lost_folder, new_settings};
 use crate::error::bad_input;
 use crate::local::program_wish::ProgramWish;
+use crate::local::settings_wish::SettingsWish;
 use crate::remote::{ssh, unit};
 use crate::session::Operator;
 use crate::{addresses, catch_up, output};
@@ -55,7 +57,7 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     Folder::become_owner(&args.dir)?;
     let closed = restoring::closed_spaces(&admin, backup.as_ref())?.describe(admin.paths.dir());
     sealing::check_replaceable(&admin, backup.is_some())?;
-    let file = make(&admin, &offers, backup.as_ref(), &wish)?;
+    let file = make(&admin, &offers, backup.as_ref(), (&wish, &args.settings))?;
     let newer_keys = NewerKeys::check(&admin, backup.as_ref(), (&offers, &[]), args.older_clients)?;
     if file.needs_seal() && wish.program.is_some() {
         sealing::checkpoint_before_plan(&admin, &file, PATIENCE)?;
@@ -116,7 +118,7 @@ pub(super) fn make(
     admin: &Admin,
     offers: &[Offer],
     backup: Option<&LoadedBackup>,
-    wish: &ProgramWish,
+    (wish, settings_wish): (&ProgramWish, &SettingsWish),
 ) -> Result<PlanFile> {
     let facts = backup.map(|loaded| &loaded.facts);
     let backup = backup.map(|loaded| &**loaded);
@@ -136,6 +138,11 @@ pub(super) fn make(
         }
     };
     next_program.map_or(Ok(()), |digest| settings.set_program(digest))?;
+    let planned = settings_wish.applied_to(&settings.cluster()?)?;
+    if planned != PlannedSettings::of(&admin.cluster) {
+        check_taking_settings(&staying)?;
+    }
+    settings.set_planned(planned)?;
     if backup.is_some() {
         settings.weaker_defaults().iter().for_each(|warning| output::eprint(warning));
     }
@@ -289,9 +296,22 @@ fn check_staying(folder: &Folder, staying: &[Staying<'_>]) -> Result<()> {
     )))
 }
 
+/// G11: a host that kept its own settings would differ from the others after the seal.
+fn check_taking_settings(staying: &[Staying<'_>]) -> Result<()> {
+    match staying.iter().find(|(offer, _)| !offer.takes_settings) {
+        None => Ok(()),
+        Some((offer, server)) => Err(bad_input(format!(
+            "{} has an earlier release, which cannot change these settings; upgrade it first, as \
+             in docs/tasks/upgrading.md",
+            ssh::name(&offer.addresses(server.id)?)
+        ))),
+    }
+}
+
 fn settings_of(admin: &Admin, backup: &Backup) -> Result<ClusterText> {
     let mut settings = backup.settings().clone();
     settings.take_trusted_lines(&ClusterText::load(&admin.paths)?)?;
+    settings.keep_planned(&admin.cluster)?;
     Ok(settings)
 }
 

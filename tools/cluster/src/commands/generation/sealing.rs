@@ -180,7 +180,7 @@ pub(super) fn check_replaceable(admin: &Admin, restore: bool) -> Result<()> {
     }
     Err(bad_input(format!(
         "the cluster may be sealed for {}; finish that change first, with `difato cluster change` \
-         without --machines and --guest, or with `difato cluster seal`",
+         without --machines, --guest and settings, or with `difato cluster seal`",
         plan_path(&admin.paths).display()
     )))
 }

@@ -4,10 +4,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use shared_registers::cluster::{ClientAuth, Durability, MAX_SPIN_US, Wall, names};
+use shared_registers::cluster::{ClientAuth, MAX_SPIN_US, Wall, names};
 use shared_registers::limits::{MAX_CLIENTS, MAX_SERVERS};
 
 use crate::environment;
+use crate::local::settings_wish;
+pub use crate::local::settings_wish::DurabilityName;
 
 /// `difato cluster init`.
 #[derive(Args)]
@@ -62,11 +64,11 @@ pub struct InitArgs {
     pub(crate) capacity: Option<u64>,
     /// How many of the newest messages each guest keeps in memory for listeners, such as 5M for
     /// five million [default: 250000].
-    #[arg(long, value_name = "N", value_parser = super::retention::messages)]
+    #[arg(long, value_name = "N", value_parser = settings_wish::messages)]
     pub(crate) retain_messages: Option<usize>,
     /// How much payload these messages may have together. The limit that is reached first counts
     /// [default: 256MiB].
-    #[arg(long, value_name = "SIZE", value_parser = super::retention::bytes)]
+    #[arg(long, value_name = "SIZE", value_parser = settings_wish::bytes)]
     pub(crate) retain_bytes: Option<usize>,
     /// Encrypt the values of the spaces `default` and `etcd` on the clients, so that no server and
     /// no backup shows them. Whoever loses keys/spaces loses the values. This is the default.
@@ -96,26 +98,6 @@ impl From<WallName> for Wall {
         match name {
             WallName::Sandbox => Wall::Sandbox,
             WallName::Vm => Wall::Vm,
-        }
-    }
-}
-
-/// `--durability`.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum DurabilityName {
-    /// Process crashes, and a power failure of up to f servers. If more lose power at once, about
-    /// the last second can be lost, and a lock can be granted twice.
-    Process,
-    /// Also a power failure of all servers. Records are synced to disk before the client gets a
-    /// reply.
-    Disk,
-}
-
-impl From<DurabilityName> for Durability {
-    fn from(name: DurabilityName) -> Durability {
-        match name {
-            DurabilityName::Process => Durability::Process,
-            DurabilityName::Disk => Durability::Disk,
         }
     }
 }

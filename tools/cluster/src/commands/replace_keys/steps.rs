@@ -137,6 +137,7 @@ fn change_args(args: &ReplaceKeysArgs, with_saved_keys: bool) -> ChangeArgs {
         before: None,
         older_clients: false,
         program: ProgramArgs::default(),
+        settings: Default::default(),
         yes: true,
         confirm_restore: false,
         timeout: args.timeout,

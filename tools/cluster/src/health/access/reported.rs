@@ -3,12 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster_folder::cluster_text::planned::PlannedSettings;
 use cluster_folder::open_items::host::MAX_ITEMS;
 use cluster_folder::open_items::{Item, Kind};
 use coordination::KeyId;
 use coordination::usage::keys_from_gauges;
 use guest_replica::in_force::{OPEN_ITEM, SETTING};
 use protocol::messages::Status;
+use shared_registers::cluster::Durability;
 
 use crate::health::counters::{Counters, by_name};
 use crate::health::{StatusReport, is_verified, usage};
@@ -55,6 +57,18 @@ fn items(status: &Status) -> impl Iterator<Item = Item> {
 /// The value of a setting of `cluster.toml` with which `f + 1` guests run.
 pub(crate) fn setting(reports: &[StatusReport], name: &str) -> Option<u64> {
     vouched(reports, |status| own_setting(status, name)).next()
+}
+
+/// The settings with which `f + 1` guests run, as far as a change can set them.
+pub(crate) fn planned_settings(reports: &[StatusReport]) -> Option<PlannedSettings> {
+    let size = |name| usize::try_from(setting(reports, name)?).ok();
+    let waits_for_disk = setting(reports, "durability")? != 0;
+    Some(PlannedSettings {
+        durability: if waits_for_disk { Durability::Disk } else { Durability::Process },
+        retain_messages: size("retain_messages")?,
+        retain_bytes: size("retain_bytes")?,
+        lease_clock: setting(reports, "lease_clock")? != 0,
+    })
 }
 
 /// The value with which one guest says that it runs.

@@ -19,7 +19,7 @@ pub(crate) fn rehearse(args: &ChangeArgs) -> Result<()> {
     provide_packages(&servers, args)?;
     let offers = collect_offers(&servers)?;
     let wish = args.program.read()?;
-    let file = planning::make(&admin, &offers, None, &wish)?;
+    let file = planning::make(&admin, &offers, None, (&wish, &args.settings))?;
     sealing::checkpoint_before_plan(&admin, &file, args.timeout)?;
     provide_wall(&file, args)
 }
