@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::limits::{BUNDLED_STEPS, LARGE_ENTRY_BYTES, MAX_SPACE_BYTES, MIN_ENTRY_BYTES};
 use crate::validation::{at_most, require};
 use crate::{
-    Batch, Error, ImportStep, Key, LeaseId, Measure, Mistake, MoveStep, Operation, Range,
+    Batch, Error, ImportStep, Key, LeaseId, Measure, Mistake, MoveStep, Operation, Range, Scrub,
     SpaceChange, Who,
 };
 
@@ -197,6 +197,9 @@ pub enum LargeRequest {
         /// The most bytes of a value with its key.
         max_entry_bytes: Option<u64>,
     },
+    /// From level 6 on: the step of a scrub that follows this progress (client 0 only). Answer:
+    /// `Done`, with the [new progress](crate::Reply::decode_with_scrub).
+    Scrub(Scrub),
 }
 
 impl Batch {

@@ -48,6 +48,7 @@ mod range;
 mod reply;
 mod request;
 mod rules;
+mod scrub;
 mod service;
 pub mod session;
 pub mod usage;
@@ -78,6 +79,7 @@ pub use reply::{
     Preview, Reply, SpaceInfo, Update,
 };
 pub use request::{LeaseId, Position, Request, Revision, Settings, SpaceRequest, Ticket};
+pub use scrub::Scrub;
 pub use service::{Service, Sizes, StoredSpace};
 
 /// The value of `application` in `cluster.toml` that selects this service.

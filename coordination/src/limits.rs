@@ -184,6 +184,8 @@ pub const DEFRAGMENT_AFTER_PART: u64 = 4;
 pub const DEFRAGMENT_AFTER_SEGMENTS: u64 = 4;
 /// Segments that it rewrites with each batch.
 pub const DEFRAGMENTED_PER_BATCH: u64 = 4;
+/// Segments that one step of a scrub examines, and may rewrite (S16).
+pub const SCRUBBED_PER_REQUEST: usize = 4;
 /// It leaves a segment of which at most one of so many parts is removed.
 pub const KEPT_DEAD_PART: usize = 16;
 

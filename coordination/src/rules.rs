@@ -47,6 +47,8 @@ pub(crate) struct Rules {
     pub(crate) keeps_move_notes: bool,
     /// The requests exist that change single fields, admit a client, and delete an empty space.
     pub(crate) knows_partial_changes: bool,
+    /// S16: the request exists that takes old values out of the state's bytes.
+    pub(crate) knows_scrubs: bool,
     /// U23: a put cannot take away an entry's readers, or its being a secret.
     pub(crate) guards_overwrites: bool,
     /// U25: a space that is created again goes on above the numbers of the deleted one.
@@ -116,6 +118,7 @@ pub(crate) const SMALL: Rules = Rules {
     knows_moves: false,
     keeps_move_notes: false,
     knows_partial_changes: false,
+    knows_scrubs: false,
     guards_overwrites: false,
     keeps_floors: false,
     tracks_default_rights: false,
@@ -202,6 +205,7 @@ const LEVEL_5: Rules =
 const LEVEL_6: Rules = Rules {
     level: 6,
     knows_partial_changes: true,
+    knows_scrubs: true,
     guards_overwrites: true,
     keeps_floors: true,
     tracks_default_rights: true,

@@ -25,6 +25,7 @@
 //! | `moving` | who decides whether a space's data has moved from etcd, or back |
 //! | `protection`, `converting` | encrypted spaces, and how a space gets a new key |
 //! | `copying`, `switching` | how it gets one while programs run |
+//! | `scrubbing` | how its old values then leave the state's bytes |
 //! | `invariants` | what always holds, for tests |
 
 mod budget;
@@ -61,6 +62,7 @@ mod receipts;
 mod restoring;
 mod retention;
 mod rights;
+mod scrubbing;
 mod snapshot;
 mod sorted;
 mod space;

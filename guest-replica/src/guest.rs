@@ -10,6 +10,7 @@ mod answers;
 mod details;
 mod disks;
 mod driver;
+mod erasing;
 mod forced_turn;
 mod queries;
 mod report;
@@ -256,6 +257,7 @@ fn run_once(
         status: None,
         is_outgrown: false,
         prepared_at_turn: 0,
+        erasure: erasing::Erasure::default(),
         poll,
     };
     tracing::info!("guest {} is listening on the payload network", setup.me);
@@ -313,6 +315,7 @@ struct Guest<'a> {
     is_outgrown: bool,
     /// U18: how many turns were missed when the state was last stored anew.
     prepared_at_turn: u64,
+    erasure: erasing::Erasure,
 }
 
 impl Guest<'_> {
@@ -546,6 +549,7 @@ impl Guest<'_> {
             self.registers.drain_bell(now, &mut self.counters);
             self.observe(now);
             self.prepare_for_forced_turn();
+            self.erase_old_data();
             self.hints_at = now.plus(HINTS_EVERY);
             self.registers.check_full();
         }

@@ -195,6 +195,8 @@ pub(crate) const RELEASE_FOR: Micros = Micros::from_ms(60_000);
 pub(crate) const TRIM_AFTER_MS: u64 = 5_000;
 /// U16: they stay if they are less than one of so many parts of the disk's blocks.
 pub(crate) const TRIMMED_PART: u64 = 8;
+/// The free blocks that the store reads in one step of an erasure. A snapshot waits for one step.
+pub(crate) const ERASED_BLOCKS_AT_ONCE: u64 = 4096;
 /// After this time without its reply, a timed request makes room for another.
 pub(crate) const LONGEST_TIMED: Micros = Micros::from_ms(5_000);
 /// Q7: the share of its time that a guest gives to executing queries.

@@ -66,6 +66,7 @@ use folder::Folder;
 use owner::Owner;
 use snapshots::Snapshots;
 use timed::TimedFiles;
+use writer::Erasure;
 pub(crate) use writer::Writer;
 
 /// Locks a mutex and ignores poisoning. This is safe because every update under these locks happens
@@ -98,6 +99,8 @@ pub(crate) struct Store {
     can_outgrow: bool,
     /// The size of the newest snapshot that was queued.
     newest_bytes: u64,
+    /// How often [`Self::erase_deleted`] was called.
+    erasures: u64,
 }
 
 impl Store {
@@ -152,7 +155,16 @@ impl Store {
         (0..files.damaged_indexes()).for_each(|index| damage.add(Damaged::Index(index)));
         writer.assign((snapshots, path.to_owned(), files.remedy()));
         let path = path.to_owned();
-        Ok(Store { path, files, n, writer, damage, can_outgrow: false, newest_bytes: 0 })
+        Ok(Store {
+            path,
+            files,
+            n,
+            writer,
+            damage,
+            can_outgrow: false,
+            newest_bytes: 0,
+            erasures: 0,
+        })
     }
 
     /// The bytes in use and the size, if the store has a fixed one.
@@ -214,6 +226,20 @@ impl Store {
     pub(crate) fn settle(&self, at: (Term, Batch)) {
         self.writer.shared.wanted().settled = Some(at);
         self.writer.shared.work_ready.notify_one();
+    }
+
+    /// Has the bytes of all deleted files erased, after the deletions that are queued (S16). Returns
+    /// the number of this round.
+    pub(crate) fn erase_deleted(&mut self) -> u64 {
+        self.erasures += 1;
+        self.writer.shared.wanted().erasure = Some(Erasure { round: self.erasures, from: 0 });
+        self.writer.shared.work_ready.notify_one();
+        self.erasures
+    }
+
+    /// Whether this round of [`Self::erase_deleted`] has ended.
+    pub(crate) fn has_erased(&self, round: u64) -> bool {
+        self.writer.shared.erased.load(Ordering::Relaxed) >= round
     }
 
     /// Takes the checkpoints stored since the last call.

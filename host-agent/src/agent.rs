@@ -204,6 +204,7 @@ impl Agent {
                 self.tick_at = now.mono.max(self.announced_at).plus(self.exchange);
                 self.bell.drain();
                 self.host.tick_silently(now);
+                self.host.erase_old_records();
             }
             self.net.expire(now, &mut self.host, log);
             self.net.dial(now.mono);

@@ -52,6 +52,7 @@
 //! | N3 | keep the order private | `guest/answers` |
 //! | N4 | hold polls | `guest/polls` |
 //! | Q2, Q4 | answer queries | `guest/queries`, `replica/answers` |
+//! | S16 | forget and erase old data | `replica/erasing` |
 //! | G3, G4 | end the generation | `replica/sealing`, `guest/claims` |
 //! | section 6 | checkpoints | `replica/checkpoints`, `guest/claims`, `reader/start`, `snapshot` |
 //! | section 6 | state transfer | `guest/catch_up`, `guest/wanted`, `transfer` |
@@ -373,6 +374,11 @@ impl<'a> Guest<'a> {
     /// See [`Application::order_is_public`].
     pub fn order_is_public(&self) -> bool {
         self.order_is_public
+    }
+
+    /// The checkpoint before which the store was last told to delete its snapshots.
+    pub fn settled(&self) -> Option<(Term, Batch)> {
+        self.settled
     }
 
     /// The guest's counters.

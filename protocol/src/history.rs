@@ -226,6 +226,13 @@ impl History {
         self.evict_oldest();
     }
 
+    /// Drops all deliveries, also the expired ones that their segment still holds (S16).
+    pub(crate) fn clear(&mut self) {
+        self.segments.clear();
+        self.first = self.next;
+        self.bytes = 0;
+    }
+
     /// Gives the small payloads of the newest deliveries their own memory, so that they no longer
     /// keep their batch's buffer alive.
     pub(crate) fn copy_newest(&mut self, count: usize) {

@@ -362,6 +362,22 @@ impl Ledger {
         }
     }
 
+    /// S16: drops the bytes of the application's replies up to the order number `through`. A client
+    /// that asks again still learns that its request was executed.
+    pub(crate) fn forget_replies(&mut self, through: OrderNumber) {
+        for id in (0..self.clients.len() as u32).map(ClientId) {
+            self.change(id, None, |entry, _| entry.forget_bodies(through, <[u8]>::is_empty));
+            let open = self.lanes(id).into_iter().flat_map(|lanes| &lanes.open);
+            let open: Vec<_> = open.map(|(session, lane)| (*session, lane.token)).collect();
+            for (session, token) in open {
+                // A process cannot use its lane without the reply to its `OPEN` or `KEEP`.
+                let is_control =
+                    |body: &[u8]| Control::decode(body).is_some_and(|reply| reply.token == token);
+                self.change(id, Some(session), |entry, _| entry.forget_bodies(through, is_control));
+            }
+        }
+    }
+
     /// The cached reply to a request, if any.
     pub fn reply(&self, id: OrderId) -> Option<&KeptReply> {
         match self.sender(id).lane() {

@@ -40,6 +40,7 @@
 //! | `roster` | lists added, revoked and rotated clients | K1-K3 |
 //! | `tickets` | opens connections with keys that expire | E1-E6 |
 //! | `generation` | gives a cluster new keys or another size | G1-G10 |
+//! | `erasure` | encodes the requests that erase old data | S16 |
 //! | `signing` | signs and verifies requests | section 7 |
 //! | `counters` | declares the counters of a status | |
 //! | `trace` | defines timestamps for latency measurements | |
@@ -56,6 +57,7 @@ pub mod brief_status;
 pub mod canary;
 pub mod client_session;
 pub mod counters;
+pub mod erasure;
 pub mod generation;
 pub mod guest;
 pub mod history;

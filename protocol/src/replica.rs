@@ -54,6 +54,7 @@
 mod answers;
 mod checkpoints;
 mod clients;
+mod erasing;
 mod frames;
 mod heavy;
 mod intake;
@@ -241,6 +242,8 @@ pub struct Replica {
     left: Option<(Term, Reason)>,
     /// When the last batch was executed.
     executed_at: Micros,
+    /// The highest order number that an executed request to erase has named (S16).
+    erases_through: OrderNumber,
     /// The counts of events. [`Replica::status`] fills in the other fields, in a copy.
     counters: ReplicaCounters,
 }
@@ -286,6 +289,7 @@ impl Replica {
             deserted: None,
             left: None,
             executed_at: Micros(0),
+            erases_through: OrderNumber(0),
             counters: ReplicaCounters::default(),
             config,
         }

@@ -36,6 +36,16 @@ pub fn weight(payload_bytes: usize) -> u64 {
 /// client has this id, so the request needs no proof, and is never delivered (C2).
 pub const TICK: OrderId = OrderId { client: ClientId(u32::MAX), session: 0, count: 0 };
 
+/// Begins the payload with which client 0 has the servers erase old data from their files (S16).
+/// An order number follows, which only guests read.
+pub const ERASE: &[u8] = b"difato erase old data\0";
+
+/// The order number in a request to erase old data, if this is one.
+pub fn erases_through(client: ClientId, payload: &[u8]) -> Option<u64> {
+    let number = payload.strip_prefix(ERASE).filter(|_| client == ClientId(0))?;
+    Some(u64::from_le_bytes(number.try_into().ok()?))
+}
+
 /// The domain separator of request MACs.
 const ORDER_MAC: &[u8] = b"difato order mac\0";
 

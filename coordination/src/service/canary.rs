@@ -20,6 +20,12 @@ pub(super) enum ServiceCanary {
     FiltersWithoutBound,
     /// Q14: a page passes over an entry that does not fit.
     SkipsWhatDoesNotFit,
+    /// S16: a scrub begins before the replaced space is freed.
+    ScrubsBeforeFreeing,
+    /// S16: a scrub does not wait for a grant with old values.
+    ScrubsPastGrants,
+    /// S16: a scrub leaves the receipts that hold values.
+    ScrubKeepsReceipts,
     /// U21: a compaction by revisions does not wait.
     CompactsAtOnce,
     /// O8: undoing a move also reverts a right that somebody else has set last.

@@ -175,6 +175,10 @@ impl Service {
                 let appendix = self.move_step(caller, (&space, id), step)?.map(Appendix::Move);
                 return Ok(Response { answer: Ok(Answer::Done), revision: 0, appendix });
             }
+            LargeRequest::Scrub(so_far) => {
+                let appendix = Some(Appendix::Scrub(self.scrub(client, so_far)?));
+                return Ok(Response { answer: Ok(Answer::Done), revision: 0, appendix });
+            }
             LargeRequest::Bundle(writes) => return self.run_bundle(client, &writes),
             LargeRequest::Recall { session, count } => {
                 let response = self.recall(client, session, count).ok_or(Error::Expired(0))?;

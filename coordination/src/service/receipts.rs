@@ -102,6 +102,11 @@ fn outcome_of(answer: &mut Result<Answer, Error>) -> Option<&mut BatchOutcome> {
     }
 }
 
+/// Whether a batch has returned any value.
+pub(super) fn has_values(done: &BatchOutcome) -> bool {
+    entries_of(done).into_iter().flatten().any(|entry| !entry.value.is_empty())
+}
+
 fn has_changed(done: &BatchOutcome) -> bool {
     done.outcomes.iter().any(|outcome| match outcome {
         Outcome::Get(_) => false,

@@ -34,6 +34,10 @@ impl Spaces {
         self.ids.get(name).copied()
     }
 
+    pub(super) fn contains(&self, id: SpaceId) -> bool {
+        self.by_id.contains_key(&id)
+    }
+
     pub(super) fn get(&self, id: SpaceId) -> &Space {
         &self.by_id[&id]
     }

@@ -11,6 +11,7 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -101,6 +102,11 @@ impl<Data: AsRef<[u8]>> Segment<Data> {
         let start = self.offsets.partition_point(|&offset| self.at(offset).0 < from);
         let live = (start..self.offsets.len()).filter(|&index| !self.is_removed(index));
         live.map(|index| self.at(self.offsets[index]))
+    }
+
+    fn has_removed(&self, matches: impl Fn(&[u8]) -> bool) -> bool {
+        let mut removed = (0..self.offsets.len()).filter(|&index| self.is_removed(index));
+        removed.any(|index| matches(self.at(self.offsets[index]).1))
     }
 
     fn index_of(&self, id: ItemId) -> usize {
@@ -242,12 +248,40 @@ impl Store {
         self.live += taken;
         self.all += taken;
         if self.open.data.len() >= self.segment_bytes {
-            let full = std::mem::take(&mut self.open).sealed();
-            let first = full.first;
-            self.sealed.insert(first, full);
+            let first = self.seal_open();
             self.rewrite_if_sparse(first);
         }
         id
+    }
+
+    /// Seals the open segment, which must have an item. Returns the id of its first one.
+    fn seal_open(&mut self) -> ItemId {
+        let segment = std::mem::take(&mut self.open).sealed();
+        let first = segment.first;
+        self.sealed.insert(first, segment);
+        first
+    }
+
+    /// Rewrites the open segment if it has a removed item that `is_old` (S16).
+    pub(super) fn scrub_open(&mut self, is_old: impl Fn(&[u8]) -> bool) {
+        if self.open.has_removed(is_old) {
+            let first = self.seal_open();
+            self.rewrite(first);
+        }
+    }
+
+    /// The same for the first sealed segment that begins within `ids`. Returns where it began.
+    pub(super) fn scrub_next(
+        &mut self,
+        ids: Range<ItemId>,
+        is_old: impl Fn(&[u8]) -> bool,
+    ) -> Option<ItemId> {
+        let next = self.sealed.range(ids.start..).next();
+        let (&first, segment) = next.filter(|(first, _)| ids.contains(first))?;
+        if segment.has_removed(is_old) {
+            self.rewrite(first);
+        }
+        Some(first)
     }
 
     fn is_open(&self, id: ItemId) -> bool {

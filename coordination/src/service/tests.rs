@@ -3,6 +3,7 @@
 mod filters;
 mod long_batches;
 mod moves;
+mod scrubbing;
 
 use protocol::application::OrderId;
 use protocol::limits::SMALL_REPLY_BYTES;

@@ -77,6 +77,10 @@ impl Tickets {
         self.all[&handle].0
     }
 
+    pub(super) fn all(&self) -> impl Iterator<Item = (Handle, &Pending)> {
+        self.all.iter().map(|(handle, (_, pending))| (*handle, pending))
+    }
+
     pub(super) fn of_client(&self, client: u32) -> impl Iterator<Item = (Handle, &Pending)> {
         let from = self.all.range(Handle::first_of(client)..);
         let own = from.take_while(move |(handle, _)| handle.client == client);

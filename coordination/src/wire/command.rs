@@ -82,6 +82,7 @@ fn is_known(request: &LargeRequest, client: u32, rules: &Rules) -> bool {
         LargeRequest::Bundle(_) => rules.knows_bundled_writes,
         LargeRequest::LevelWithCopy(_) => rules.converts_live,
         LargeRequest::Recall { .. } => rules.keeps_receipts,
+        LargeRequest::Scrub(_) => rules.knows_scrubs,
         LargeRequest::Move { step: MoveStep::Dissent, .. } => rules.keeps_move_notes,
         LargeRequest::Move { .. } => rules.knows_moves,
         LargeRequest::Change(..)

@@ -29,6 +29,8 @@ pub(super) const BUNDLE_MARK: u8 = 0xfd;
 pub(super) const COPY_MARK: u8 = 0xfc;
 /// Precedes a [`MoveInfo`](crate::MoveInfo) after a reply.
 pub(super) const MOVE_MARK: u8 = 0xfb;
+/// Precedes a [`Scrub`](crate::Scrub) after a reply.
+pub(super) const SCRUB_MARK: u8 = 0xfa;
 
 pub(super) fn encode(format: u8, value: &impl Serialize) -> Vec<u8> {
     let mut out = Vec::with_capacity(1 + codec::size(value));

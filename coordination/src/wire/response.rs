@@ -1,9 +1,11 @@
 //! The result of an ordered command goes in, and bytes come out. Clients decode them here too.
 
-use super::formats::{self, BUNDLE_MARK, COPY_MARK, LEVEL_MARK, MOVE_MARK, PLAIN, PROTECTION_MARK};
+use super::formats::{
+    self, BUNDLE_MARK, COPY_MARK, LEVEL_MARK, MOVE_MARK, PLAIN, PROTECTION_MARK, SCRUB_MARK,
+};
 use crate::{
     Answer, CopyPage, Error, LevelInfo, LimitsInfo, Mistake, MoveInfo, Protection, Reply, Revision,
-    codec,
+    Scrub, codec,
 };
 
 /// What follows a reply, because [`Answer`] cannot get a new variant.
@@ -15,6 +17,7 @@ pub(crate) enum Appendix {
     Bundle(Vec<BundledResult>),
     Copy(CopyPage),
     Move(MoveInfo),
+    Scrub(Scrub),
 }
 
 /// The result of a write in a bundle, or `None` if it has not run.
@@ -49,6 +52,7 @@ impl Response {
             Some(Appendix::Bundle(all)) => codec::append(&(BUNDLE_MARK, all), &mut out),
             Some(Appendix::Copy(page)) => codec::append(&(COPY_MARK, page), &mut out),
             Some(Appendix::Move(info)) => codec::append(&(MOVE_MARK, info), &mut out),
+            Some(Appendix::Scrub(so_far)) => codec::append(&(SCRUB_MARK, so_far), &mut out),
             None => {}
         }
         out
@@ -105,6 +109,19 @@ impl Reply {
     pub fn decode_with_move(bytes: &[u8]) -> Result<(Reply, MoveInfo), Error> {
         match formats::decode(PLAIN, bytes) {
             Some((reply, MOVE_MARK, info)) => Ok((reply, info)),
+            _ => Err(Mistake::Encoding.into()),
+        }
+    }
+
+    /// Decodes the reply to [`LargeRequest::Scrub`](crate::LargeRequest::Scrub), if that has
+    /// succeeded.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Malformed`] for any other reply.
+    pub fn decode_with_scrub(bytes: &[u8]) -> Result<(Reply, Scrub), Error> {
+        match formats::decode(PLAIN, bytes) {
+            Some((reply, SCRUB_MARK, so_far)) => Ok((reply, so_far)),
             _ => Err(Mistake::Encoding.into()),
         }
     }

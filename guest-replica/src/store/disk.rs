@@ -15,6 +15,7 @@
 //! therefore loses only the changes since the last index. A disk without a valid index counts as
 //! empty.
 
+mod erasing;
 pub mod fuzzing;
 mod index;
 
@@ -374,6 +375,14 @@ impl<D: Device> Files for Disk<D> {
             }
         }
         Ok(())
+    }
+
+    fn erase_deleted(&self, from: u64) -> io::Result<Option<u64>> {
+        // The blocks of a deleted file become free only with the next index.
+        self.sync()?;
+        let next = self.erase_free_blocks(from)?;
+        self.device.sync()?;
+        Ok(next)
     }
 
     fn usage(&self) -> Option<(u64, u64)> {

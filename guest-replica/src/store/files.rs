@@ -39,6 +39,13 @@ pub(super) trait Files: Send + Sync {
         Ok(())
     }
 
+    /// Erases some of the bytes that deleted files have left, beginning at the offset `from` (S16).
+    /// Returns where to go on, or `None` at the end. A file system shows no deleted bytes, so by
+    /// default this only makes the deletions last.
+    fn erase_deleted(&self, _from: u64) -> io::Result<Option<u64>> {
+        self.sync().map(|()| None)
+    }
+
     /// The bytes in use and the size, if the backend has a fixed one.
     fn usage(&self) -> Option<(u64, u64)> {
         None

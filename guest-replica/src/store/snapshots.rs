@@ -285,6 +285,11 @@ impl Snapshots {
         self.files.trim()
     }
 
+    /// See [`Files::erase_deleted`].
+    pub(super) fn erase_deleted(&self, from: u64) -> io::Result<Option<u64>> {
+        self.files.erase_deleted(from)
+    }
+
     /// Deletes all other snapshots, and the parts that only they use.
     pub(super) fn keep_only(
         &mut self,

@@ -56,6 +56,10 @@ impl Files for TimedFiles {
         self.1.run(|| self.0.trim())
     }
 
+    fn erase_deleted(&self, from: u64) -> io::Result<Option<u64>> {
+        self.1.run(|| self.0.erase_deleted(from))
+    }
+
     fn remedy(&self) -> &'static str {
         self.0.remedy()
     }

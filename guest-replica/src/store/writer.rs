@@ -28,11 +28,23 @@ pub(super) struct PendingWork {
     pub(super) settled: Option<(Term, Batch)>,
     /// The application's name, and whether it is to be written at once.
     pub(super) owner: Option<(String, bool)>,
+    pub(super) erasure: Option<Erasure>,
+}
+
+/// The rest of one round of erasing deleted files. It goes in steps, so that snapshots need not wait.
+#[derive(Clone, Copy)]
+pub(super) struct Erasure {
+    pub(super) round: u64,
+    /// Where the next step begins. See [`Files::erase_deleted`](super::files::Files::erase_deleted).
+    pub(super) from: u64,
 }
 
 impl PendingWork {
     fn has_work(&self) -> bool {
-        self.snapshot.is_some() || self.settled.is_some() || self.owner.is_some()
+        self.snapshot.is_some()
+            || self.settled.is_some()
+            || self.owner.is_some()
+            || self.erasure.is_some()
     }
 }
 
@@ -52,6 +64,8 @@ pub(super) struct Shared {
     pub(super) too_small: AtomicU64,
     /// The last try failed.
     pub(super) fails: AtomicBool,
+    /// The last round of an [`Erasure`] that has ended.
+    pub(super) erased: AtomicU64,
     pub(super) verified_parts: VerifiedParts,
     pub(super) operations: Operations,
 }
@@ -92,6 +106,7 @@ impl Writer {
             failures: AtomicU64::new(0),
             too_small: AtomicU64::new(0),
             fails: AtomicBool::new(false),
+            erased: AtomicU64::new(0),
             verified_parts: Mutex::default(),
             operations: Operations::default(),
         });
@@ -207,7 +222,19 @@ fn write_pending(
     }
     // Delete old snapshots after writing the new one, even if there was no space for it.
     let settled = wanted.settled.map_or(Ok(()), |at| snapshots.settle(at, &shared.verified_parts));
-    owned.and(put).and(settled)
+    // A server that cannot store a snapshot must still erase the deleted ones.
+    let erase = |erasure| erase_some(snapshots, erasure, shared);
+    let erased = settled.and_then(|()| wanted.erasure.map_or(Ok(()), erase));
+    owned.and(put).and(erased)
+}
+
+/// Does one step of an erasure, and queues the next one unless a newer round has replaced it.
+fn erase_some(snapshots: &Snapshots, erasure: Erasure, shared: &Shared) -> io::Result<()> {
+    match snapshots.erase_deleted(erasure.from)? {
+        Some(from) => _ = shared.wanted().erasure.get_or_insert(Erasure { from, ..erasure }),
+        None => shared.erased.store(erasure.round, Ordering::Relaxed),
+    }
+    Ok(())
 }
 
 /// Waits, then requeues the failed work unless newer work has replaced it. New work does not
@@ -217,9 +244,10 @@ fn retry(failed: PendingWork, shared: &Shared) {
     let waiting =
         shared.work_ready.wait_timeout_while(shared.wanted(), pause, |_| !shared.stopped());
     let (mut wanted, _) = waiting.unwrap_or_else(PoisonError::into_inner);
-    let PendingWork { snapshot, settled, owner } = failed;
+    let PendingWork { snapshot, settled, owner, erasure } = failed;
     let snapshot = snapshot.filter(|_| !shared.abandoned.load(Ordering::Relaxed));
     wanted.snapshot = wanted.snapshot.take().or(snapshot);
     wanted.settled = wanted.settled.max(settled);
     wanted.owner = wanted.owner.take().or(owner);
+    wanted.erasure = wanted.erasure.or(erasure);
 }

@@ -42,6 +42,11 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         self.publish_hints(now);
     }
 
+    /// Erases the records that client 0 wants gone, as far as it may (S16). Call it periodically.
+    pub fn erase_old_records(&mut self) {
+        self.registers.erase_old_records();
+    }
+
     /// Sends `LENGTHS` to all peers.
     pub(crate) fn announce_lengths(&mut self) {
         self.peers.announce();

@@ -5,6 +5,7 @@ mod admission;
 mod confirmation;
 mod copies;
 mod disks;
+mod erasing;
 mod hostile;
 mod idle;
 mod laps;

@@ -396,6 +396,9 @@ counters! {
             "2 if the guest allows marked records whatever its application says, else 0";
         host_has_reclaimed: StatusGauge, Host, "0.5",
             "1 if a stream has lost its first record, so a new guest needs a snapshot";
+        erased_through: StatusGauge, Host, "0.8",
+            "The order number up to which this server has erased old data, or 0",
+            "See rule S16.";
         host_stream_full: Flag, Host, "0.1",
             "1 while this server's own ring is full";
         host_still_ms: Gauge, Host, "0.2",

@@ -23,7 +23,12 @@ pub fn payload(admin: &SigningKey, present: &ClusterId, next: &ClusterId) -> Vec
 /// A payload of client 0 that only makes a checkpoint due (U19). It has the form of a seal, and a
 /// signature that is valid for no key. The application executes it as an ordinary request.
 pub fn checkpoint_payload() -> Vec<u8> {
-    [TAG, &[0xff; BYTES - TAG.len()]].concat()
+    unsigned(&[0xff; size_of::<ClusterId>()])
+}
+
+/// A payload in the form of a seal, with these bytes for the next id, and no valid signature.
+pub(crate) fn unsigned(next: &[u8]) -> Vec<u8> {
+    [TAG, next, &[0xff; SIGNATURE_BYTES]].concat()
 }
 
 fn to_sign(present: &ClusterId, next: &ClusterId) -> Vec<u8> {

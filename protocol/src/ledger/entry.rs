@@ -65,6 +65,14 @@ impl Entry {
         self.large -= oldest.and_then(|reply| reply.body.take()).map_or(0, |body| body.len());
     }
 
+    /// Drops the bytes of the replies up to the order number `through`, unless `spares` them.
+    pub(super) fn forget_bodies(&mut self, through: OrderNumber, spares: impl Fn(&[u8]) -> bool) {
+        for reply in self.replies.iter_mut().take_while(|reply| reply.order <= through) {
+            reply.body.take_if(|body| !spares(body));
+        }
+        self.large = self.replies.iter().map(KeptReply::large).sum();
+    }
+
     pub(super) fn encode(&self, head: &mut Vec<u8>, bodies: &mut Vec<Bytes>) {
         head.put_u64(self.last.0);
         head.put_u64(self.last.1);

@@ -185,6 +185,7 @@ impl Replica {
             return;
         }
         let Some((number, time)) = self.ledger.deliver(id, batch.time) else { return };
+        self.deliver_erasure(order, number);
         let message = Delivered { order: number, id, time, payload: &order.payload };
         let lane = self.lane_of(id);
         let mut reply = match lane {

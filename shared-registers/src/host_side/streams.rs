@@ -7,9 +7,9 @@
 //! lacks records which its peers have reclaimed *jumps* over them (section 6).
 //!
 //! **Reclaiming is lazy.** Records below a stable checkpoint stay until [`HostRegisters::append`]
-//! needs their space, which gives slow readers as much time as possible. The host raises the
-//! reclaim mark, executes a fence, and only then overwrites. A reader copies, executes a fence and
-//! rereads the mark. If the mark is unchanged, the copy is valid.
+//! needs their space, which gives slow readers as much time as possible. Only the module `erasing`
+//! reclaims sooner. The host raises the reclaim mark, executes a fence, and only then overwrites. A
+//! reader copies, executes a fence and rereads the mark. If the mark is unchanged, the copy is valid.
 //!
 //! **The host may be killed between any two stores.** The module `reloading` says how the next
 //! start finds the records all the same.
@@ -27,6 +27,7 @@
 //!
 //! `docs/internals/protocol` has the rules that labels such as R4 name, and a glossary.
 
+mod erasing;
 mod reloading;
 
 use std::collections::VecDeque;
@@ -72,6 +73,7 @@ pub(super) struct Stream {
     waiting: VecDeque<Box<[u64]>>,
     /// The header on disk refers to nothing before this offset (R6).
     pub(super) safe: u64,
+    erasure: erasing::Erasure,
 }
 
 impl Stream {
@@ -90,6 +92,7 @@ impl Stream {
             changes: VecDeque::new(),
             waiting: VecDeque::new(),
             safe: at,
+            erasure: erasing::Erasure::default(),
         }
     }
 
@@ -121,6 +124,7 @@ impl Stream {
     fn push(&mut self, record: &Record<'_>, fingerprint: Fingerprint, end: u64) {
         self.fingerprints.push_back(fingerprint);
         self.places.push_back(end);
+        self.erasure.look_for_request(record);
         if let Some(term) = record.change() {
             let highest = self.last_change(self.appended).max(Some(term)).unwrap_or(term);
             self.changes.push_back((record.stamp.seq.0, highest));
@@ -281,6 +285,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let stream = &mut self.streams[writer.index()];
         stream.push(record, Fingerprint::of(record, bytes), at + len);
         stream.waiting.push_back(record.stamp.seen.clone());
+        self.note_if_old(&record.stamp);
         self.mark_end(writer, trailer);
         let shows = self.shows_copies || broken(Canary::R10ShowsToAll);
         let is_copy = writer != self.geometry.server;
@@ -332,12 +337,21 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// checkpoint.
     pub(super) fn reclaim(&mut self, writer: ServerId, len: u64) {
         let ring = self.geometry.stream_ring(writer);
-        let waits = self.syncs_later();
+        let stream = &self.streams[writer.index()];
+        let in_the_way = stream.records_before((stream.end() + len).saturating_sub(ring.bytes));
+        self.reclaim_upto(writer, in_the_way.min(self.reclaimable(writer)));
+    }
+
+    /// How many records of `writer` may be reclaimed, including those that are.
+    fn reclaimable(&self, writer: ServerId) -> u64 {
         let stream = &self.streams[writer.index()];
         // With background syncs, the claims of the stable checkpoint may not be on the disk yet.
-        let upto = if waits { stream.released } else { stream.stable };
-        let in_the_way = stream.records_before((stream.end() + len).saturating_sub(ring.bytes));
-        let count = in_the_way.min(upto).saturating_sub(stream.first) as usize;
+        if self.syncs_later() { stream.released } else { stream.stable }
+    }
+
+    /// Reclaims the first `upto` records of `writer`, which must be [reclaimable](Self::reclaimable).
+    fn reclaim_upto(&mut self, writer: ServerId, upto: u64) {
+        let count = upto.saturating_sub(self.streams[writer.index()].first) as usize;
         self.summarise(writer, count);
         (0..count).for_each(|_| self.streams[writer.index()].pop());
         self.publish_first(writer);
@@ -431,6 +445,9 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             self.publish_stable(writer);
             any = true;
             self.header_changed = true;
+        }
+        if any {
+            self.note_jump(cut);
         }
         if any && self.syncs_first {
             // The header on disk must show the jump before the old records are overwritten (R6).

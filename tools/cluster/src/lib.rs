@@ -47,6 +47,7 @@ pub use commands::{
 };
 pub use health::readiness::check_ready;
 pub use health::{capacity, operator_folder, outages};
+pub use local::erasure::erase_old_values;
 pub use local::{load, supervisor, temp_cluster};
 pub use remote::machines;
 pub use remote::ssh::{NoPrompts, converse, exit_code, is_ssh_prompting};

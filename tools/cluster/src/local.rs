@@ -1,5 +1,6 @@
 //! A cluster on this machine: its processes, a temporary one, and measured loads.
 
+pub(crate) mod erasure;
 pub(crate) mod finishing;
 pub(crate) mod first_commands;
 pub(crate) mod fitting;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::application::OrderId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::Receipt;
+use super::{Receipt, has_values, outcome_of};
 use crate::codec::Encoded;
 use crate::limits::{RECEIPT_COST_BYTES, RECEIPTS_BYTES};
 use crate::service::canary::{ServiceCanary, is_broken};
@@ -74,6 +74,17 @@ impl Receipts {
         while let Some(&(ends_us, id)) = self.by_end.first()
             && ends_us <= now_us
         {
+            self.remove(id);
+        }
+    }
+
+    /// Drops the receipts that hold an answer whole, with values instead of references (S16).
+    pub(in crate::service) fn drop_those_with_values(&mut self) {
+        let is_whole = |kept: &Kept| {
+            outcome_of(&mut kept.receipt.decode().answer).is_some_and(|done| has_values(done))
+        };
+        let whole = self.all.iter().filter(|(_, kept)| is_whole(kept));
+        for id in whole.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.remove(id);
         }
     }

@@ -184,6 +184,19 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         Ok(())
     }
 
+    /// S16: zeroes the write file's ring, except for the frames that the host has yet to take.
+    pub fn erase_consumed_frames(&mut self) {
+        let ring = self.geometry.frame_ring();
+        let waiting = self.head.wrapping_sub(self.read.load(read::CONSUMED, Ordering::Acquire));
+        for ahead in (0..ring.bytes.saturating_sub(waiting)).step_by(8) {
+            let at = self.head.wrapping_add(ahead);
+            // A store into a page that is zero already would only cause a write to the disk.
+            if ring.get_word(&self.write, at) != 0 {
+                ring.put(&self.write, at, &[0; 8]);
+            }
+        }
+    }
+
     /// Returns the notice of a new drop, if any. Later frames acknowledge it.
     pub fn drop_notice(&mut self) -> Option<DropNotice> {
         let drops = self.read.load(read::DROPS, Ordering::Acquire);

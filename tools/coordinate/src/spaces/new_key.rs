@@ -79,7 +79,7 @@ impl<'a> NewKey<'a> {
         let named = self.space.key_id().await?;
         if let Some(switched) = self.left_by_earlier_run(named)? {
             // That run may have had `--from plain`, whatever the files say.
-            tokio::time::sleep(PLAIN_SPACE_TIME).await;
+            self.end_plaintext().await?;
             let is_final = self.install(&switched)?;
             if is_final && !only_prepares {
                 let spaces = self.space.coordination().spaces().await?;
@@ -106,9 +106,8 @@ impl<'a> NewKey<'a> {
         compare(dir).await?;
         let converted = self.convert(old.clone(), &new).await?;
         if old.is_none() {
-            // For so long, a client relies on an answer that the space is plain. The files change
-            // afterwards, so that the run after a kill waits too.
-            tokio::time::sleep(PLAIN_SPACE_TIME).await;
+            // The files change afterwards, so that the run after a kill does this too.
+            self.end_plaintext().await?;
         }
         let compared = compare(dir).await;
         let is_final = self.install(&new)?;
@@ -123,6 +122,16 @@ impl<'a> NewKey<'a> {
             return Err(WITHDRAWN_LATE.into());
         }
         self.finish(new.id, converted.entries as u64, was_prepared).await
+    }
+
+    /// Removes what the space has held in plain from the servers (S16).
+    async fn end_plaintext(&self) -> Result<()> {
+        // For so long, a client relies on an answer that the space is plain.
+        tokio::time::sleep(PLAIN_SPACE_TIME).await;
+        let erased = cluster_tools::erase_old_values(self.paths.dir()).await;
+        erased.context(
+            "the space has its new key, but its old plaintext is not erased; run this again",
+        )
     }
 
     /// The programs of a machine without the next key would fail at the switch.

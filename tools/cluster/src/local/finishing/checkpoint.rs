@@ -1,30 +1,24 @@
 //! Makes guests that do not know the level refuse the cluster (U19). A coordination service at the
 //! highest level goes in. Afterwards, every guest starts from a snapshot that has this level.
 //!
-//! The service answers all requests of this module with `Malformed`, so they change no entry.
+//! The erasure at the end also removes the plaintext that earlier conversions have left (S16). No
+//! request of this module changes an entry.
 
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
-use client::Client;
+use anyhow::{Context, Result, anyhow, bail};
 use coordination::level::LEVEL;
 use protocol::generation::seal;
 use protocol::messages::Status;
 use shared_registers::ids::OrderNumber;
 use tokio::time::{sleep, timeout};
 
-use super::say;
-use crate::health::counters::Counters;
 use crate::health::level::Level;
-use crate::health::{STATUS_TIMEOUT, StatusReport, readiness};
+use crate::health::{STATUS_TIMEOUT, StatusReport};
+use crate::local::erasure;
 use crate::session::{self, Operator};
-use crate::units::mebibytes;
 
-/// The size of a request of padding. Other clients wait behind one at most.
-const PADDING_BYTES: usize = 256 << 10;
-/// How often the servers are asked while one ring fills.
-const LOOKS_PER_RING: usize = 8;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const UNANSWERED: &str = "the upgrade is unfinished; run this again";
 
@@ -46,9 +40,15 @@ pub(super) async fn shut_out_earlier_releases(
              `difato status` shows, and run this again"
         )
     })?;
-    // Padding would fill the window of a cluster whose checkpoints fail, so it comes second.
-    displace_first_records(operator, dir, &client).await?;
     client.close().await;
+    // A guest reads no snapshot while its host has all first records (P6), so those must go.
+    let unconfirmed = erasure::erase(operator, dir, patience).await.context(UNANSWERED)?;
+    if let Some(server) = unconfirmed.first() {
+        bail!(
+            "the upgrade is unfinished, because server {server} has not dropped its old records; \
+             check that it runs, with the new host agent, and run this again"
+        );
+    }
     Ok(())
 }
 
@@ -74,34 +74,6 @@ fn is_stable(reports: &[StatusReport], order: OrderNumber, broken: Option<Canary
     let f = reports.len() / 2;
     let needed = if broken == Some(Canary::OnF) { f } else { f + 1 };
     reports.iter().flatten().filter(covers).filter(has_level).count() >= needed
-}
-
-/// A guest reads no snapshot while its host has all first records (P6). So this orders padding
-/// until all servers have lost one, or until all rings together cannot hold the padding.
-async fn displace_first_records(operator: &Operator, dir: &Path, client: &Client) -> Result<()> {
-    let ring_bytes = operator.cluster.limits.ring_bytes;
-    let requests_per_look = ring_bytes.div_ceil((LOOKS_PER_RING * PADDING_BYTES) as u64);
-    let ask_all = || readiness::all_have_switched(operator, dir, |it| Ok(starts_from_snapshot(it)));
-    for look in 0..operator.cluster.n() * LOOKS_PER_RING {
-        if ask_all().await.unwrap_or(false) {
-            return Ok(());
-        }
-        if look == 0 {
-            let size = mebibytes(ring_bytes);
-            say(&format!("Filling a ring of {size}, so that guests start from a snapshot."));
-        }
-        for _ in 0..requests_per_look {
-            client.broadcast(vec![0; PADDING_BYTES]).await.context(UNANSWERED)?;
-        }
-    }
-    // A host that is down has seen none of the padding.
-    ask_all().await.map(drop).map_err(|_| {
-        anyhow!("the upgrade is unfinished, because a server is down; start it, and run this again")
-    })
-}
-
-fn starts_from_snapshot(status: &Status) -> bool {
-    status.host_has_reclaimed() > Some(0)
 }
 
 #[cfg(test)]
