@@ -5,7 +5,7 @@
 //!
 //! 1. Processes may share a key (M1). Every application gets this switch.
 //! 2. The coordination service rises to the highest level, which includes the large limits (U11).
-//! 3. A checkpoint and padding make guests that do not know that level refuse the cluster (U19).
+//! 3. A checkpoint and an erasure make guests that do not know that level refuse the cluster (U19).
 //!
 //! Each step is safe to repeat.
 

@@ -23,7 +23,7 @@ use crate::units::mebibytes;
 pub(crate) struct Plan {
     /// Whether the plan has the switch to shared keys.
     pub(super) shares_keys: bool,
-    /// Whether the application is the coordination service. Any other would execute the padding.
+    /// Whether the application is the coordination service. Any other would execute U19's requests.
     pub(super) has_levels: bool,
     /// The capacity, if the level rises.
     pub(super) capacity: Option<u64>,
