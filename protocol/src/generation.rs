@@ -1,4 +1,4 @@
-//! New keys and another size (G1 to G10). A cluster stops at an ordered *seal*, and a new
+//! New keys and another size (G1 to G11). A cluster stops at an ordered *seal*, and a new
 //! *generation* continues from that state.
 //!
 //! | item | purpose | rules |

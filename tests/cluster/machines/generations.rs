@@ -1,4 +1,4 @@
-//! Tests `difato cluster change` and its single steps (G1 to G10).
+//! Tests `difato cluster change` and its single steps (G1 to G11).
 
 mod bad_days;
 mod checked_backups;

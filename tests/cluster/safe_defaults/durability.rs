@@ -25,7 +25,8 @@ fn the_log_of_the_readme_has_all_answered_messages_after_a_power_failure() {
     let running = up(&dir, boot.path(), 0);
     until("the cluster serves", || running.stdout().contains("up and serving"));
     let messages: String = (1..=200).map(|number| format!("message {number}\n")).collect();
-    let send = difato(["send", "--dir", path(&dir), "--client", "0"]).stdin(messages.as_bytes());
+    let send = difato(["send", "--dir", path(&dir), "--client", "0", "--lines"])
+        .stdin(messages.as_bytes());
     assert_eq!(send.run().lines().len(), 200);
     running.kill_with_children();
 

@@ -121,6 +121,22 @@ fn g11_a_plan_by_hand_changes_the_settings_unless_a_host_would_keep_its_own() {
 }
 
 #[test]
+fn a_host_that_does_not_know_the_level_is_refused_before_the_set_up_and_before_a_seal() {
+    let fleet = Fleet::new();
+    fleet.init("--f 0 --machines $M0");
+    let plan_with_old_host = || {
+        let said = fleet.try_run(
+            "difato server prepare --dir $M0 --trusted $M0:7000 --payload $M0:7001 >0.pub
+             sed -i '/^# Memory/s/[0-9]*$/5/' 0.pub; difato cluster plan --dir c 0.pub",
+        );
+        assert_refused(&said, 2, "does not know the cluster's level");
+    };
+    plan_with_old_host();
+    fleet.change("");
+    plan_with_old_host();
+}
+
+#[test]
 #[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
 fn g11_after_a_change_to_disk_under_load_a_power_failure_costs_no_answered_request() {
     let disk = Disk::with_bytes(1 << 30);

@@ -100,7 +100,8 @@ async fn demo(args: &DemoArgs, print: Print) -> Result<Value> {
     let group = Group::connect(cluster.dir(), config, (SENDER, 1), Meter::of_load())?;
 
     print(&format!(
-        "\nHow fast is it? {} requests of each size (bytes of request/reply), one at a time:",
+        "\nHow fast is it? {} requests of each size (bytes of request/reply), one at a time,\n\
+         answered from memory as with `--durability process`:",
         args.measure.requests
     ))?;
     let mut last = OrderNumber(0);

@@ -1,4 +1,4 @@
-//! New keys and another size (G1 to G10): the commands that take a cluster to its next generation.
+//! New keys and another size (G1 to G11): the commands that take a cluster to its next generation.
 //!
 //! | module | runs on | job |
 //! |---|---|---|

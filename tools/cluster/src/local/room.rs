@@ -60,8 +60,7 @@ impl Room {
         Room { memory, disk }
     }
 
-    /// The line that [`Room::find_in`] reads. Release 0.7.0 also reads the last number, which is
-    /// the highest level that this machine knows.
+    /// The line that [`Room::find_in`] reads. Its last number is for [`Room::level_in`].
     pub(crate) fn to_comment(self) -> String {
         format!("{PREFIX} {} {} {LEVEL}", self.memory >> 20, self.disk >> 20)
     }
@@ -72,6 +71,11 @@ impl Room {
         let memory = next()?;
         let disk = next()?;
         Some(Room { memory, disk })
+    }
+
+    /// The highest level that the machine knows which has written the comment.
+    pub(crate) fn level_in(text: &str) -> Option<u32> {
+        text.split_once(PREFIX)?.1.split_whitespace().nth(2)?.parse().ok()
     }
 
     fn holds(self, cluster: &Cluster, is_vm: bool) -> u64 {

@@ -10,8 +10,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use client::admin::StatusError;
-use cluster_folder::Folder;
-use coordination_client::key_file::KeyFile;
 use protocol::messages::Status;
 use shared_registers::cluster::{ClientAuth, Durability, Wall};
 use shared_registers::ids::{ServerId, Term};
@@ -51,7 +49,8 @@ pub struct Spec {
 }
 
 impl Spec {
-    /// An `echo-sized` cluster of 2`f`+1 servers with keys for `clients`, durability `process`.
+    /// An `echo-sized` cluster of 2`f`+1 servers with keys for `clients`. The figures of the
+    /// broadcast are without a disk, so it has durability `process`.
     pub fn new(f: usize, clients: u32) -> Spec {
         let (durability, client_auth) = (Durability::Process, ClientAuth::Mac);
         let (application, programs) = ("echo-sized", Programs::new());
@@ -99,6 +98,7 @@ impl TempCluster {
             capacity,
             retain_messages: None,
             retain_bytes: None,
+            // A benchmark that measures encryption creates its own space.
             encrypted: false,
         };
         let cluster = new_cluster::create(&dir, &wanted)?;
@@ -121,11 +121,6 @@ impl TempCluster {
     /// The cluster's folder.
     pub fn dir(&self) -> &Path {
         &self.dir
-    }
-
-    /// Gives the clients a new key. A space that they then create with this name is encrypted.
-    pub fn make_space_key(&self, space: &str) -> Result<()> {
-        Folder::lock(&self.dir)?.set_space_key(&KeyFile::generate(space, 1)?)
     }
 
     /// Queries the status of all servers once.

@@ -21,7 +21,6 @@ pub(super) struct Passwords {
 impl Passwords {
     /// Creates two spaces that differ only in their encryption, each with a random password.
     pub(super) async fn store(cluster: &TempCluster) -> Result<Passwords> {
-        cluster.make_space_key("encrypted")?;
         let admin = Coordination::connect(cluster.dir(), Some(0))?;
         let store = async |name| -> Result<String> {
             let number = getrandom::u64().map_err(|why| anyhow!("no random numbers: {why}"))?;
@@ -30,7 +29,7 @@ impl Passwords {
             let space = if name == "plain" {
                 admin.create_plain_space(name, options).await?
             } else {
-                admin.create_space_with_stored_key(name, options).await?
+                admin.create_space(name, options).await?
             };
             space.put(key!["database"], password.as_str()).await?;
             let stored = space.get(key!["database"]).await?;

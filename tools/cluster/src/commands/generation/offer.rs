@@ -43,6 +43,8 @@ pub(super) struct Offer {
     /// Missing on a new machine.
     pub(super) server: Option<PresentServer>,
     pub(super) room: Room,
+    /// The highest level of the coordination service that the host's release knows.
+    pub(super) level: u32,
     /// The host's processor, such as `x86_64`.
     pub(super) processor: String,
     /// Empty unless the host has a stopped server.
@@ -128,6 +130,7 @@ impl Offer {
         let known = KnownToHost::find_in(text);
         let settings = text.lines().find_map(|line| line.strip_prefix(SETTINGS));
         let settings = settings.and_then(|json| serde_json::from_str(json).ok());
+        let level = Room::level_in(text).unwrap_or(0);
         let takes_settings = text.contains(TAKES_SETTINGS);
         Ok(Offer {
             key,
@@ -135,6 +138,7 @@ impl Offer {
             payload,
             server,
             room,
+            level,
             processor,
             known,
             settings,

@@ -16,6 +16,7 @@ use cluster_folder::shell::quote_path;
 use cluster_folder::state::backup::Backup;
 use cluster_folder::state::loaded::LoadedBackup;
 use cluster_folder::{Folder, clients, server_settings, state};
+use coordination::level::LEVEL;
 use protocol::generation::{Origin, Plan, PlannedServer, SignedPlan, seal};
 use shared_registers::cluster::{decode, marks};
 use shared_registers::crypto::PublicKey;
@@ -29,6 +30,7 @@ use crate::catch_up::settings;
 use crate::commands::generation::description::describe;
 use crate::commands::generation::{lost_folder, new_settings};
 use crate::error::bad_input;
+use crate::health::level::Level;
 use crate::local::program_wish::ProgramWish;
 use crate::local::settings_wish::SettingsWish;
 use crate::remote::{ssh, unit};
@@ -190,6 +192,7 @@ pub(super) fn make(
     let file = PlanFile::new(plan.sign(&admin.key), attachment);
     let file = file.map_err(|why| bad_input(format!("cannot make a plan: {why}")))?;
     program::check_hosts(admin, &file, wish, offers)?;
+    check_levels(admin, &file, offers)?;
     if !file.needs_seal() {
         replaced::check_stopped(admin, &file)?;
     }
@@ -306,6 +309,26 @@ fn check_taking_settings(staying: &[Staying<'_>]) -> Result<()> {
             ssh::name(&offer.addresses(server.id)?)
         ))),
     }
+}
+
+/// The guest of a host that does not know the cluster's level would refuse to start, and after a
+/// seal that would be too late.
+fn check_levels(admin: &Admin, file: &PlanFile, offers: &[Offer]) -> Result<()> {
+    let hosts = file.new.servers.iter().zip(offers).filter(|(_, offer)| offer.level < LEVEL);
+    let Some((server, oldest)) = hosts.min_by_key(|(_, offer)| offer.level) else { return Ok(()) };
+    let mut level = file.first_settings().map_or(0, |first| u64::from(first.level));
+    if file.needs_seal() {
+        let reports = sealing::query(&Operator::of_client_0(&file.old, &admin.client_0)?)?;
+        level = Level::of(&reports).map_or(level, |now| now.level);
+    }
+    if level <= oldest.level.into() {
+        return Ok(());
+    }
+    Err(bad_input(format!(
+        "{} has an earlier release, which does not know the cluster's level {level}; install this \
+         release there",
+        ssh::name(server)
+    )))
 }
 
 fn settings_of(admin: &Admin, backup: &Backup) -> Result<ClusterText> {

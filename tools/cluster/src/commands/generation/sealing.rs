@@ -81,14 +81,17 @@ pub(super) fn finish_and_fit(admin: &Admin, file: &PlanFile, patience: Duration)
 }
 
 /// A backup, or a folder that has never run, may have the rules of an earlier release. No front end
-/// starts with those. All hosts of a plan are new enough, so there is nothing to ask the operator.
+/// starts with the oldest of those. The state is new to these hosts, so there is nothing to ask the
+/// operator. Only a host of the previous release keeps the cluster at that release's level.
 fn finish_upgrade(admin: &Admin, file: &PlanFile, patience: Duration) -> Result<()> {
     let (dir, new) = (admin.paths.dir(), Operator::of_client_0(&file.new, &admin.client_0)?);
     let reports = query(&new)?;
     // No report shows whether an earlier run has ended between the raise and its checkpoint (U19).
     let began_lower = file.first_settings().is_none_or(|first| first.level < LEVEL);
-    let may_be_halfway =
-        admin.cluster.id() == file.new.id() && began_lower && level::Level::of(&reports).is_some();
+    let may_be_halfway = admin.cluster.id() == file.new.id()
+        && began_lower
+        && level::Level::of(&reports).is_some()
+        && level::is_known_to_all(&reports);
     // Unless `f + 1` servers report no switch as lacking, the rest must be heard too.
     if !may_be_halfway && finishing::is_done(&reports) {
         return Ok(());
