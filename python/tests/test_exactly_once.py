@@ -145,8 +145,8 @@ def test_both_programs_stop_after_a_restore(tmp_path: Path) -> None:
         command("backup", "--dir", folder, home / "backup")
         send("pay")
         listen_up_to(home, 2)
-    shutil.rmtree(folder)
-    command("restore", home / "backup", "--dir", folder)
+    shutil.move(folder, home / "old")
+    command("restore", home / "backup", "--dir", folder, "--keys", home / "old")
 
     with serving(folder):
         # The programs are unchanged but for their patience.

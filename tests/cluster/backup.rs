@@ -4,10 +4,11 @@ mod crashes;
 mod crashing_calls;
 mod outvoted;
 
-use std::fs;
+use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use cluster_folder::state::archive::Archive;
 use protocol::application::KeyValue;
 use serde_json::Value;
 use shared_registers::ids::ServerId;
@@ -31,13 +32,29 @@ pub(crate) fn back_up(folder: &Folder, name: &str) -> (String, u64) {
     (file, result["order"].as_u64().unwrap())
 }
 
-/// Replaces the folder by the one of a backup.
-pub(crate) fn restore(folder: &Folder, args: &[&str]) {
-    let old = folder.description().id();
-    fs::remove_dir_all(&folder.dir).unwrap();
-    folder.command("restore", args).done();
+/// Replaces the folder by the one of a backup. The keys come from the old folder, unless the
+/// arguments name others. Returns what the command has printed.
+pub(crate) fn restore(folder: &Folder, args: &[&str]) -> String {
+    let (old_id, old) = (folder.description().id(), folder.beside().join("replaced"));
+    fs::rename(&folder.dir, &old).unwrap();
+    let keys = if args.contains(&"--keys") { &[][..] } else { &["--keys", path(&old)] };
+    let printed = folder.command("restore", &[args, keys].concat()).done();
+    fs::remove_dir_all(old).unwrap();
     fs::create_dir(folder.paths().logs()).unwrap();
-    assert_ne!(folder.description().id(), old);
+    assert_ne!(folder.description().id(), old_id);
+    printed
+}
+
+/// Gives a backup the files in the folder `keys` that releases up to 0.7.0 put into it.
+pub(crate) fn add_keys(backup: &Path, keys: &Path) {
+    let mut archive = Archive::read(File::open(backup).unwrap()).unwrap();
+    for file in files_in(keys.to_owned()) {
+        if file.is_file() && !file.ends_with("admin.key") {
+            archive.header.keys.push(file.file_name().unwrap().to_str().unwrap().to_owned());
+            archive.key_contents.push(fs::read(file).unwrap().into());
+        }
+    }
+    archive.write(File::create(backup).unwrap()).unwrap();
 }
 
 /// Destroys the cluster, and starts the one of a backup in its place.
@@ -55,7 +72,7 @@ pub(crate) fn assert_refused(output: &CommandOutput, code: i32, why: &str) {
 }
 
 /// The folder that one host would have on a machine of its own.
-fn folder_of_host(all: &Folder, id: ServerId) -> Folder {
+pub(crate) fn folder_of_host(all: &Folder, id: ServerId) -> Folder {
     let own = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
     let files = |folder: &Folder| {
         let paths = folder.paths();
@@ -216,8 +233,7 @@ fn a_sandboxed_cluster_is_restored_as_processes_of_its_application() {
     let (file, _) = back_up(&folder, "sandboxed");
     interrupt(running);
     assert!(folder.paths().snapshot_disk(ServerId(0)).is_file());
-    fs::remove_dir_all(&folder.dir).unwrap();
-    assert_eq!(json(folder.command("restore", &[&file, "--json"]))["guests"], "process");
+    assert!(restore(&folder, &[&file, "--json"]).contains(r#""guests":"process""#));
     let owner = fs::read_to_string(folder.paths().snapshots(ServerId(0)).join("application"));
     assert_eq!(owner.unwrap().trim(), "kv");
     let running = up(&folder);

@@ -298,7 +298,7 @@ fn blackouts(
     }
     if down_from.is_some() && durability == "process" {
         // In this mode a recovery waits for every server that is not retired.
-        difato(["retire", "--dir", path(&dir(&disk)), "--id", "2"]).run().done();
+        difato(["retire", "--dir", path(&dir(&disk)), "--id", "2", "--yes"]).run().done();
     }
     let mut running = up(&dir(&disk), &boot, 0);
     let senders = SENDERS.map(|id| Sender::start(&dir(&disk), id));

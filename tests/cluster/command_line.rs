@@ -86,7 +86,7 @@ fn mistakes_are_named_without_a_running_cluster() {
     assert_says(run("bench --client 9"), 2, "unknown client 9");
     assert_says(run("cluster up --guest").args(["./no such"]), 2, "no program './no such'");
     assert_says(run("cluster up --guest false"), 1, "every guest ended before it served");
-    assert_eq!(json_of(run("retire --id 2 --json")), json!({ "retired": 2 }));
+    assert_eq!(json_of(run("retire --id 2 --yes --json")), json!({ "retired": 2 }));
 }
 
 #[test]

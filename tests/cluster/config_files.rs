@@ -65,9 +65,9 @@ fn a_cluster_runs_from_files_that_were_edited_and_copied_by_people() {
     assert_eq!(folder.command("send", &["--client", "2", "hello"]).done(), "1\n");
     interrupt(running);
 
-    folder.command("retire", &["--id", "1"]).done();
+    folder.command("retire", &["--id", "1", "--yes"]).done();
     edit(paths.retired(), &|text| windows(&text));
-    let again = folder.command("retire", &["--id", "1"]);
+    let again = folder.command("retire", &["--id", "1", "--yes"]);
     assert!(again.stderr.contains("server 1 is retired already"), "{again}");
 }
 
@@ -76,7 +76,7 @@ fn a_cluster_runs_from_files_that_were_edited_and_copied_by_people() {
 fn other_encodings_name_their_file_and_a_migration_converts_them() {
     let folder = Builder::new(DIFATO).application("coordination").encrypted().init();
     crate::members::change(&folder.dir, "add");
-    folder.command("retire", &["--id", "1"]).done();
+    folder.command("retire", &["--id", "1", "--yes"]).done();
     let unmarked = |text: &str| text.encode_utf16().flat_map(u16::to_be_bytes).collect();
     let latin_1 = |text: &str| [b"# f\xfcr Z\xfcrich\n", text.as_bytes()].concat();
     let old_mac = |text: &str| text.replace('\n', "\r").into();

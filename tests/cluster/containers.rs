@@ -111,7 +111,7 @@ fn a_user_without_a_name_creates_runs_and_changes_a_cluster_on_a_volume() {
     interrupt(up);
     container(&folder, "chown 0 v/cluster.toml").run().done();
     command("server move --dir v --id 2 --payload localhost:7000").run().done();
-    command("retire --dir v --id 2").run().done();
+    command("retire --dir v --id 2 --yes").run().done();
 
     let again = "mv v/backup .; rm -r v; volume; exec $user restore backup --dir v";
     container(&folder, again).run().done();
@@ -146,7 +146,7 @@ fn servers_that_read_their_keys_through_a_group_can_read_what_root_writes_later(
     change(&folder.dir, "rotate 1");
     let up = serving(container(&folder, "read_only c/keys; exec $user cluster up c"));
     assert_eq!(container(&folder, "$user send --dir c --client 1 one").run().done(), "1\n");
-    folder.command("retire", &["--id", "2"]).done();
+    folder.command("retire", &["--id", "2", "--yes"]).done();
     until("the hosts have read retired.toml", || up.stderr().contains("server 2 was retired"));
     interrupt(up);
 }
@@ -158,7 +158,7 @@ fn a_mount_that_prevents_a_change_is_named() {
     let run =
         |mount: &str, line: &str| container(&folder, &format!("{mount}; ./difato {line}")).run();
     let moving = "server move --dir c --id 0 --payload localhost:7000";
-    for line in [moving, "client add --dir c", "retire --dir c --id 0"] {
+    for line in [moving, "client add --dir c", "retire --dir c --id 0 --yes"] {
         assert_says(&run("read_only c", line), 1, "it is on a read-only mount");
     }
     let single = "mount --bind c/cluster.toml c/cluster.toml";

@@ -82,7 +82,7 @@ fn a_retired_server_is_still_retired_after_a_power_failure() {
     let disk = Disk::new();
     init(&disk.cluster(), "process", 9004);
     assert!(done(Command::new("sync").arg("-f").arg(disk.cluster())));
-    difato(["retire", "--dir", path(&disk.cluster()), "--id", "2"]).run().done();
+    difato(["retire", "--dir", path(&disk.cluster()), "--id", "2", "--yes"]).run().done();
     let left = disk.after_power_failure();
     let list = Retired::load(&Paths::new(left.cluster())).unwrap();
     assert_eq!(list.retired.iter().map(|entry| entry.id).collect::<Vec<_>>(), [2]);

@@ -106,7 +106,7 @@ fn a_host_that_must_wait_names_the_absent_host_and_the_command() {
     let words = format!("server 1 is recovering and waiting for {words}");
     assert_eq!(await_verdict(folder, &words).code, Some(1));
     Web::start(folder, "dashboard").await_answer("/state.json", 200, &words);
-    folder.command("retire", &["--id", "2"]).done();
+    folder.command("retire", &["--id", "2", "--yes"]).done();
     await_verdict(folder, "this cluster orders requests");
 }
 

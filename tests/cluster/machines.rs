@@ -69,6 +69,11 @@ const DPKG_DEB: &str = r#"
         *) tail -n 1 "$2" ;;
     esac
 "#;
+/// Fetches a backup of the cluster `c`, whether or not its keys are saved.
+const BACK_UP: &str = r#"
+    difato backup --dir c --ssh "$@" 2>backup.log || grep -q 'a restore also needs keys' backup.log ||
+        { cat backup.log >&2; exit 1; }
+"#;
 
 /// The operator's machine with the folder `c`, and three machines for servers.
 struct Site {
@@ -87,8 +92,9 @@ impl Site {
         let bin = site.file("bin");
         fs::create_dir(&bin).unwrap();
         symlink(DIFATO, bin.join("difato")).unwrap();
-        let names = ["ssh", "id", "sudo", "systemctl", "dpkg", "dpkg-deb"];
-        for (name, script) in names.iter().zip([SSH, ID, SUDO, SYSTEMCTL, DPKG, DPKG_DEB]) {
+        let names = ["ssh", "id", "sudo", "systemctl", "dpkg", "dpkg-deb", "back-up"];
+        let scripts = [SSH, ID, SUDO, SYSTEMCTL, DPKG, DPKG_DEB, BACK_UP];
+        for (name, script) in names.iter().zip(scripts) {
             fs::write(bin.join(name), format!("#!/bin/sh\n{script}")).unwrap();
             fs::set_permissions(bin.join(name), Permissions::from_mode(0o755)).unwrap();
         }

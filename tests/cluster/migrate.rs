@@ -188,8 +188,10 @@ fn a_restore_converts_the_key_files_of_its_backup() {
     let cluster = Builder::new(DIFATO).start();
     let folder = &cluster.folder;
     let lines = "difato send --dir c --client 0 hello; cp -p c/keys/client-2.key key
-        iconv -t UTF-16 key >c/keys/client-2.key; difato backup --dir c backup
-        difato restore backup --dir new; cmp key new/keys/client-2.key
+        iconv -t UTF-16 key >c/keys/client-2.key; difato backup --dir c backup";
+    script(folder, lines).done();
+    crate::backup::add_keys(&folder.beside().join("backup"), &folder.paths().keys());
+    let lines = "difato restore backup --dir new; cmp key new/keys/client-2.key
         difato migrate --dir new --check";
     script(folder, lines).done();
 }

@@ -140,7 +140,7 @@ fn j7_a_restore_with_another_program_counts_the_requests_and_needs_replay() {
         ("same", "'my c'/programs/*", "v1 balance 100"),
         ("other", "ledger --replay", "v2 balance 0"),
     ] {
-        let restore = format!("difato restore monday --dir {dir} --guest {flags}");
+        let restore = format!("difato restore monday --dir {dir} --keys 'my c' --guest {flags}");
         let up = desk.up(&format!("{restore} && difato cluster up {dir}"));
         assert_eq!(desk.send(dir, "'balance bob'"), format!("3 {balance}\n"));
         up.stop(Signal::SIGINT).done();

@@ -54,7 +54,7 @@ fn a_host_that_nobody_believes_is_named_though_the_others_go_on() {
 #[test]
 fn a_server_that_was_retired_is_called_so_and_one_at_work_not_without_a_word() {
     let mut cluster = Builder::new(DIFATO).start();
-    let retire = |cluster: &Cluster, id| cluster.folder.command("retire", &["--id", id]);
+    let retire = |cluster: &Cluster, id| cluster.folder.command("retire", &["--id", id, "--yes"]);
     cluster.kill(Role::Host, 2);
     cluster.kill(Role::Guest, 2);
     let said = retire(&cluster, "1");

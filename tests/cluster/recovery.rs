@@ -40,7 +40,7 @@ pub(crate) fn word(file: &File, index: usize) -> u64 {
 }
 
 fn retire(cluster: &Cluster, id: &str) -> CommandOutput {
-    cluster.folder.command("retire", &["--id", id])
+    cluster.folder.command("retire", &["--id", id, "--yes"])
 }
 
 /// Kills host agent 1, applies `harm` to its file and restarts it. The guest keeps running if
@@ -236,11 +236,14 @@ fn whoever_may_lose_messages_by_retiring_a_server_is_asked_first() {
         (said.status.code(), String::from_utf8(said.stdout).unwrap())
     };
     let (code, said) = retire_at_terminal("\n");
-    assert!(code == Some(2) && said.contains(warning), "{said}");
-    assert!(said.contains("server 2 is not retired"), "{said}");
+    assert!(code == Some(1) && said.contains(warning), "{said}");
+    assert!(said.contains("the cluster was not changed"), "{said}");
     let (code, said) = retire_at_terminal("Yes\n");
     assert!(code == Some(0) && said.contains("Server 2 is retired"), "{said}");
-    // Without a terminal, the command warns but does not prompt.
+    // Without a terminal, nothing is retired unless the script says yes.
+    let said = cluster.folder.command("retire", &["--id", "2"]);
+    assert!(said.code == Some(2) && said.stderr.contains("give --yes"), "{said}");
+    assert!(!cluster.folder.paths().retired().exists());
     let said = retire(&cluster, "2");
     assert!(said.stderr.contains(warning), "{said}");
     assert!(said.done().contains("Server 2 is retired"));
@@ -253,7 +256,9 @@ fn what_root_retires_is_for_the_folders_owner_to_read() {
     let folder = Builder::new(DIFATO).init();
     assert!(geteuid().is_root(), "this test needs root");
     chown(&folder.dir, Some(54_321), Some(54_322)).unwrap();
-    assert!(folder.command("retire", &["--id", "1"]).done().contains("Server 1 is retired"));
+    assert!(
+        folder.command("retire", &["--id", "1", "--yes"]).done().contains("Server 1 is retired")
+    );
     let (owner, list) = (fs::metadata(&folder.dir), fs::metadata(folder.paths().retired()));
     let [owner, list] =
         [owner, list].map(|data| data.map(|data| (data.uid(), data.gid())).unwrap());
@@ -295,7 +300,9 @@ fn up_goes_on_without_a_server_that_is_retired_until_its_files_are_removed() {
     let running = up(&folder);
     assert_eq!(send("one"), "1\n");
     interrupt(running);
-    assert!(folder.command("retire", &["--id", "2"]).done().contains("Server 2 is retired"));
+    assert!(
+        folder.command("retire", &["--id", "2", "--yes"]).done().contains("Server 2 is retired")
+    );
     let mut running = difato(["cluster", "up", path(&folder.dir)]).spawn();
     until("`cluster up` says that one is not wanted any more", || {
         assert!(!running.has_ended(), "{}\n{}", running.stdout(), running.stderr());

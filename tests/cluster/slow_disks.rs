@@ -227,7 +227,7 @@ fn a_sync_that_stops_the_host_agent_is_named_by_its_guest() {
     cluster.kill(Role::Guest, 2);
     delay(&cluster, HOST, INLINE, HANG_MS);
     // A host syncs a retirement before it goes on.
-    cluster.folder.command("retire", &["--id", "2"]).done();
+    cluster.folder.command("retire", &["--id", "2", "--yes"]).done();
     let line = "the disk is slow: a sync of host agent 0 has not ended after";
     await_log(&cluster.folder, "guest-replica-0", line);
     await_verdict(&cluster.folder, "the disks of servers 0, 1 are slow");

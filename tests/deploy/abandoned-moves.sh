@@ -89,7 +89,7 @@ a_committed_take_over_is_finished() {
     status_says 'run it once more'
     expect 'the front ends serve' operator "command $take_over $machines"
     await status_shows_no_move
-    expect '' operator 'difato backup --dir c --ssh before-hand-back.backup'
+    expect '' operator 'back_up before-hand-back.backup'
 }
 
 an_etcd_that_would_not_serve_gets_no_hand_back() {

@@ -109,7 +109,7 @@ a_restore_reaches_machines() {
     # For a later test, this backup has no users, and does not admit the second front end.
     # shellcheck disable=SC2016 # the operator's shell expands it
     expect '' operator 'admit="difato space change etcd --dir c --client 0 --users"
-        $admit 0,32; difato backup --dir c --ssh no-users.backup; $admit 0,32-33'
+        $admit 0,32; back_up no-users.backup; $admit 0,32-33'
     add_users app
     get_shipped_backup monday.backup
     expect '' page 'Save the keys'

@@ -162,5 +162,5 @@ put_a_machine_back() {
     all_active 3
     expect yes operator 'difato get --dir c later'
     expect '' as_root server1 sh -ec 'cd /var/lib/difato-server/kept-*; cp -r ../cluster.toml ../keys .
-        difato backup --dir . --allow-stale --no-keys odd.backup; rm -r ../kept-*'
+        difato backup --dir . --allow-stale odd.backup; rm -r ../kept-*'
 }

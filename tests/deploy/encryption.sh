@@ -26,7 +26,7 @@ no_server_has_a_value() {
         await as_root "$server" grep -rqF name-in-the-open "$server_dir/registers"
         [[ $(as_root "$server" sh -c "grep -rlF value-to-hide $server_dir/registers; echo \$?") == 1 ]]
     done
-    expect '' operator 'difato backup --dir c --ssh search.backup; grep -qF name-in-the-open search.backup'
+    expect '' operator 'back_up search.backup; grep -qF name-in-the-open search.backup'
     [[ $(operator 'grep -cF value-to-hide search.backup || rm search.backup') == 0 ]]
 }
 

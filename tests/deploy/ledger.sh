@@ -131,7 +131,8 @@ restore_ledger() {
 
 ledger_loses_everything() {
     say "all is lost but the saved keys, a backup and the program"
-    expect '' operator 'difato backup --dir c --ssh monday.backup'
+    expect '' operator 'difato cluster save-keys --dir c cluster.keys
+        difato backup --dir c --ssh monday.backup'
     expect 'deposited' ask 'deposit ann 1'
     operator 'rm -r c'
     new_machines "${servers[@]}"

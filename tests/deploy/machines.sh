@@ -106,7 +106,12 @@ reboot_machine() {
 # Runs the shell commands $1 as the operator, in the home folder. A failure or a time-out ends them.
 operator() {
     as_root operator runuser --user user -- env PATH=/usr/bin timeout "${operator_limit_s:-240}" \
-        bash -c "$(declare -f difato); set -euo pipefail; cd; $1"
+        bash -c "$(declare -f difato back_up); set -euo pipefail; cd; $1"
+}
+
+# usage: back_up FILE   The operator fetches a backup, whether or not the saved keys are up to date.
+back_up() {
+    difato backup --dir c --ssh "$1" || [[ $? -eq 1 && -s $1 ]]
 }
 
 # usage: page HEADING [FIRST]   Runs that section's commands as the operator, after those in FIRST.

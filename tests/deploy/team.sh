@@ -47,7 +47,7 @@ a_front_end_serves_one_space() {
 all_keys_are_replaced() {
     local name holder
     say "all keys are replaced under writes, with a lock held"
-    expect '' operator 'difato backup --dir c --ssh --no-keys before.backup
+    expect '' operator 'back_up before.backup
         cp cluster.keys old.keys; difato cluster restore-keys --dir old old.keys --all'
     as_root app systemd-run --quiet --unit holder etcdctl lock nightly
     await expect nightly lock_entry

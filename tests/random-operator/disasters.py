@@ -33,7 +33,7 @@ def save_keys(world: World) -> None:
 def back_up(world: World) -> None:
     server = world.random.choice(world.servers)
     file = world.root / f"backups/{len(world.backups)}.backup"
-    line = f"difato backup {file}" + world.random.choice(["", " --no-keys"])
+    line = f"difato backup {file}"
     world.complete(server, line, done="exists already")
     result = world.operator.run(f"difato backup --check {file}")
     result.expect(result.ok, "`backup` has succeeded, and `backup --check` refuses its file")

@@ -15,13 +15,14 @@ from team_world import SAVED_KEYS, Backup, TeamWorld
 
 
 def back_up(world: TeamWorld) -> None:
-    """The backup has the keys of all clients, or those of one host, or none."""
     file = world.root / f"safe/{len(world.backups)}.backup"
     if world.chance(0.3):
-        insist(world, world.any_operator(), f"difato backup --ssh {file}")
+        # The team does not save the keys after each step, and the file is made all the same.
+        result = world.any_operator().run(f"difato backup --ssh {file}")
+        is_written = result.ok or "a restore also needs keys" in result.stderr
+        result.expect(is_written, "no backup is made")
     else:
-        flag = world.random.choice(["", "--no-keys"])
-        world.random.choice(world.servers).must(f"difato backup {file} {flag}")
+        world.random.choice(world.servers).must(f"difato backup {file}")
     world.backups.append(Backup(file, list(world.spaces)))
 
 

@@ -53,6 +53,11 @@ impl Tags {
         Some(Tags { key: Secret::new(*key), from })
     }
 
+    /// Whether the record of `writer` at offset `at` must have a trailer (T2).
+    pub fn covers(&self, writer: ServerId, at: u64) -> bool {
+        at >= self.from[writer.index()]
+    }
+
     /// The trailer that belongs behind `record` at offset `at`. The digests of large payloads are
     /// computed anew, because a stored payload may be damaged beside an intact digest.
     pub fn trailer(&self, geometry: &Geometry, at: u64, record: &[u8]) -> Trailer {
@@ -132,7 +137,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         ring.get(&self.read, behind, TRAILER_BYTES as usize, &mut found);
         let is_trailer = found[..16] == u128::from(TRAILER_BYTES).to_le_bytes();
         let end = if is_trailer { behind + TRAILER_BYTES } else { behind };
-        let tags = self.tags.as_ref().filter(|tags| at >= tags.from[writer.index()]);
+        let tags = self.tags.as_ref().filter(|tags| tags.covers(writer, at));
         let unchecked = broken(Canary::T1CrcOnly) || broken(Canary::T2Optional) && !is_trailer;
         let is_right = |tags: &Tags| found == tags.trailer(&self.geometry, at, record);
         (unchecked || tags.is_none_or(is_right)).then_some(end)

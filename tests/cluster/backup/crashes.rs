@@ -116,7 +116,7 @@ fn u10_a_request_that_crashes_every_guest_is_named_and_left_out_of_a_restore() {
     assert!(cut("257").done().contains("drops 1 request of the backup: number 257."));
 
     // A whole restore repeats the crash, and a backup of that cluster can still be cut.
-    let (file, _) = back_up(folder, "with all keys");
+    let (file, _) = back_up(folder, "whole");
     replace(&mut cluster, &file);
     await_blame(&mut cluster, blame);
     let (file, _) = back_up(&cluster.folder, "again");

@@ -55,7 +55,8 @@ fn a_restored_space_is_blocked_until_its_key_is_back_and_an_older_one_needs_the_
     )
     .done();
     cluster.kill_all();
-    let said = user.script("mv c lost; difato restore monday --dir c; mkdir -p c/logs").done();
+    let restore = "mv c lost; rm -r lost/keys/spaces; difato restore monday --dir c --keys lost";
+    let said = user.script(&format!("{restore}; mkdir -p c/logs")).done();
     let cluster = cluster.serving();
     user.fails(&format!("put k {PASSWORD} --space etcd"), &["\"etcd\"", "lacks its key"]);
     user.script(said.lines().find(|line| line.contains("restore-keys")).expect(&said)).done();
@@ -83,7 +84,7 @@ fn a_restore_with_the_saved_keys_needs_nothing_else_and_names_the_way_to_an_earl
     let user = User::of(&cluster);
     user.ok(&format!("put k {PASSWORD}"));
     user.script(
-        "difato backup --no-keys monday; difato space encrypt default --client 0
+        "difato backup monday; difato space encrypt default --client 0
          difato client revoke 2; difato cluster save-keys cluster.keys",
     )
     .done();

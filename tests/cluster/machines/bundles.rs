@@ -77,7 +77,7 @@ fn a_bundle_has_one_partys_files_and_the_marker_only_once() {
     );
 
     site.run("rm c/keys/operator.key; difato client rotate 2 --dir c").done();
-    site.run("difato client revoke 3 --dir c; difato retire --id 0 --dir c").done();
+    site.run("difato client revoke 3 --dir c; difato retire --id 0 --dir c --yes").done();
     let keys = "keys/clients.key keys/guest-1.key keys/host-1.clients keys/host-1.key";
     assert_eq!(server().1, format!("clients.toml cluster.toml {keys} retired.toml server.toml"));
     site.run("cmp c/keys/host-1.clients d/keys/host-1.clients").done();
@@ -179,7 +179,7 @@ fn root_gives_the_folder_to_the_units_user_and_starts_the_unit() {
     fs::remove_file(site.file("c/keys/operator.key")).unwrap();
     on_machine(
         "difato client add --dir c; export DIFATO_DIR=/var/lib/difato-server
-         difato client apply - <c/keys/clients.key; difato retire --id 1
+         difato client apply - <c/keys/clients.key; difato retire --id 1 --yes
          difato server move --id 2 --trusted 203.0.113.1:7",
     )
     .done();

@@ -63,15 +63,16 @@ fn failed_exports_a_backup_over_ssh_and_its_restore_lose_nothing() {
     site.run("difato put greeting hello --dir c; mkdir kept; mv c/keys/{host,guest}-* kept").done();
 
     let backup = site.run("touch $M0.down; difato backup --dir c --ssh monday");
-    assert!(backup.code == Some(0) && backup.stderr.contains("skipped server 0"), "{backup}");
+    assert!(backup.stderr.contains("skipped server 0"), "{backup}");
+    assert!(backup.code == Some(1) && backup.stderr.contains("were never saved"), "{backup}");
     let none = site.run("touch $M1.down $M2.down; difato backup --dir c --ssh never");
     assert_refused(&none, 1, "server 2 (127.");
     assert!(!site.file("never").exists());
     servers.drain(..).for_each(stop);
 
-    let restored = site.run("rm *.down; difato restore monday --dir new").done();
+    let restored = site.run("rm *.down; difato restore monday --dir new --keys c").done();
     assert!(
-        restored.contains("The backup lacks host-0.key, guest-0.key, host-1.key"),
+        restored.contains("The new folder lacks host-0.key, guest-0.key, host-1.key"),
         "{restored}"
     );
     site.run("cp kept/* new/keys").done();

@@ -208,7 +208,7 @@ fn a_retired_server_does_not_count_and_stays_retired() {
     let mut cluster = Builder::new(DIFATO).application("log").start();
     Caller::new(&cluster.folder, 1).invoke("first");
     stop_server(&mut cluster, 2);
-    run(&cluster.folder, "operator op; host 2 h2; difato retire --dir c --id 2").done();
+    run(&cluster.folder, "operator op; host 2 h2; difato retire --dir c --id 2 --yes").done();
     stop_all(&mut cluster);
     run(&cluster.folder, "host 0 h0; host 1 h1; rm -r c").done();
     assert_refuses(&cluster.folder, "--dir op h0 h2", "its server is retired");

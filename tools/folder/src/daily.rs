@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use nix::fcntl::{Flock, FlockArg, PosixFadviseAdvice, posix_fadvise};
+use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::User;
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::Paths;
@@ -32,6 +32,7 @@ use crate::files::{cannot_replace, open_regular, read_text};
 use crate::state::archive::Archive;
 use crate::state::decoding::Failure;
 use crate::state::streamed::StreamedBackup;
+use crate::state::writing::read_back;
 use crate::{Folder, folder, host, steps};
 
 /// A backup that is not checked yet.
@@ -171,9 +172,8 @@ impl Backups {
             let file = steps::create(&unfinished, b"", 0o600)?;
             backup.write(&file)?;
             steps::sync_file(&file)?;
-            let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
-            Archive::check_stream(File::open(&unfinished)?)?;
             let stored = Stored { name, bytes: file.metadata()?.len() };
+            read_back(&File::open(&unfinished)?, 0, stored.bytes)?;
             steps::rename(&unfinished, self.file(&stored))?;
             steps::remove(&self.dir.join(WANTED))?;
             steps::sync(&self.dir)?;

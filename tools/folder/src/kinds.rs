@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use Rule::{
-    EndsAtSwitch, Executable, InBackup, InClientBundle, InServerBundle, Offline, RenewedAtSwitch,
+    EndsAtSwitch, Executable, InClientBundle, InServerBundle, Migrated, Offline, RenewedAtSwitch,
     Saved, Secret, State,
 };
 use coordination_client::key_file;
@@ -23,8 +23,8 @@ pub(crate) enum Rule {
     Executable,
     InServerBundle,
     InClientBundle,
-    /// A backup has it, unless that is made without keys.
-    InBackup,
+    /// `migrate --into` copies it, although the saved keys do not have it.
+    Migrated,
     /// The file of `cluster save-keys` has it.
     Saved,
     /// The operator's folder does not need it, unless its server runs there.
@@ -41,9 +41,9 @@ pub(crate) enum Rule {
 const KINDS: &[(&str, &[Rule])] = &[
     ("keys/admin.key",           &[Secret, Saved, Offline]),
     ("keys/next.key",            &[Secret]),
-    ("keys/operator.key",        &[Secret, InBackup, Saved]),
-    ("keys/client-#.former.key", &[Secret, InBackup, InClientBundle, Saved]),
-    ("keys/client-#.key",        &[Secret, InBackup, InClientBundle, Saved]),
+    ("keys/operator.key",        &[Secret, Saved]),
+    ("keys/client-#.former.key", &[Secret, InClientBundle, Saved]),
+    ("keys/client-#.key",        &[Secret, InClientBundle, Saved]),
     ("clients.toml",             &[InClientBundle, RenewedAtSwitch, Saved]),
     ("server.toml",              &[InServerBundle, RenewedAtSwitch, Saved]),
     ("backups.toml",             &[Secret, InServerBundle, Saved]),
@@ -73,16 +73,16 @@ const KINDS: &[(&str, &[Rule])] = &[
     ("etcd-users.toml",          &[]),
     ("programs/*",               &[Executable, InServerBundle]),
     ("retired.toml",             &[InServerBundle, EndsAtSwitch]),
-    ("keys/host-#.key",          &[Secret, InBackup, InServerBundle, EndsAtSwitch, Saved, Offline]),
-    ("keys/host-#.x25519.key",   &[Secret, InBackup, InServerBundle, EndsAtSwitch, Saved, Offline]),
-    ("keys/guest-#.key",         &[Secret, InBackup, InServerBundle, EndsAtSwitch, Saved, Offline]),
-    ("keys/clients.key",         &[Secret, InBackup, InServerBundle, Saved]),
-    ("keys/host-#.clients",      &[Secret, InBackup, EndsAtSwitch, Offline]),
-    ("keys/host-#*",             &[Secret, InBackup, EndsAtSwitch]),
-    ("keys/guest-#*",            &[Secret, InBackup, EndsAtSwitch]),
+    ("keys/host-#.key",          &[Secret, InServerBundle, EndsAtSwitch, Saved, Offline]),
+    ("keys/host-#.x25519.key",   &[Secret, InServerBundle, EndsAtSwitch, Saved, Offline]),
+    ("keys/guest-#.key",         &[Secret, InServerBundle, EndsAtSwitch, Saved, Offline]),
+    ("keys/clients.key",         &[Secret, InServerBundle, Saved]),
+    ("keys/host-#.clients",      &[Secret, Migrated, EndsAtSwitch, Offline]),
+    ("keys/host-#*",             &[Secret, Migrated, EndsAtSwitch]),
+    ("keys/guest-#*",            &[Secret, Migrated, EndsAtSwitch]),
     ("keys/spaces",              &[Secret]),
     ("keys/spaces/*",            &[Secret, InClientBundle, Saved]),
-    ("keys/*",                   &[Secret, InBackup]),
+    ("keys/*",                   &[Secret, Migrated]),
     ("registers/#/fresh",        &[Secret, State, InServerBundle]),
     ("registers/#/read",         &[Secret, State, InServerBundle]),
     ("registers/#/write",        &[Secret, State, InServerBundle]),
@@ -236,8 +236,8 @@ mod tests {
         let former = directory::former_keys_path(&paths, client);
         let of_client = [former, paths.client_keys(client), directory::path(&paths)];
         assert_eq!(names_with(InClientBundle, &[12].into()), names(&of_client));
-        assert!(!Kind::at(&paths, &admin::key_path(&paths)).is(InBackup));
-        assert!(!Kind::at(&paths, &host::next_path(&paths)).is(InBackup));
+        assert!(Kind::at(&paths, &admin::key_path(&paths)).is(Offline));
+        assert!(!Kind::at(&paths, &host::next_path(&paths)).is(Migrated));
     }
 
     #[test]

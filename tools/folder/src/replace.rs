@@ -29,7 +29,15 @@ pub(crate) fn replace(paths: &Paths, path: &Path, bytes: &[u8]) -> io::Result<()
 
 /// The same for a file with keys that is in no cluster's folder.
 pub(crate) fn replace_outside(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    replace_with(path, bytes, &Access::secret(path.metadata().ok()))
+    let old = path.metadata().ok();
+    // An empty file, or one that everyone can read, has its mode from a umask. Nobody has chosen
+    // to share the keys with its group.
+    let is_chosen = old.as_ref().is_some_and(|old| old.len() > 0 && old.mode() & 0o004 == 0);
+    let mut access = Access::secret(old);
+    if !is_chosen {
+        access.mode = 0o600;
+    }
+    replace_with(path, bytes, &access)
 }
 
 /// Gives `to` the contents of the synced file `from`, with the same rules. The caller syncs the

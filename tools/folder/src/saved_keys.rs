@@ -6,7 +6,9 @@
 
 mod armor;
 mod forms;
+mod lacking;
 mod lock;
+mod old_folder;
 mod put_back;
 mod saving;
 mod short;
@@ -353,7 +355,7 @@ impl SavedKeys {
     }
 
     /// Makes this the file that the folder's messages name.
-    pub(crate) fn note_in(&self, folder: &LockedFolder) -> Result<()> {
+    fn note_in(&self, folder: &LockedFolder) -> Result<()> {
         folder::write_toml(&folder.paths, &Note::path(&folder.paths), &self.note())
     }
 

@@ -6,11 +6,13 @@
 //! |---|---|
 //! | `hosts` | decides whether the local read files hold every answered request |
 //! | `capture` | turns one read file and a snapshot into the cluster's state |
+//! | `tags` | finds torn records in a read file |
 //! | `stores` | loads and verifies snapshots |
 //! | `decoding` | has locked processes decode all that a guest has written |
 //! | `keeper` | keeps large snapshots out of memory |
 //! | `streamed`, `spool_file` | a backup that takes little memory, and no second copy on the disk |
 //! | `archive` | the format of a backup |
+//! | `writing` | writes a backup, and reads it again |
 //! | `own_files` | what a backup takes from the folder, and not from a host |
 //! | `backup`, `restore` | a backup that is read and verified; a whole cluster from it |
 //! | `loaded` | tries out a backup's state and files |
@@ -39,6 +41,8 @@ pub mod saved_space;
 mod spool_file;
 mod stores;
 pub(crate) mod streamed;
+mod tags;
+pub(crate) mod writing;
 
 use std::fs::File;
 use std::io;
@@ -62,7 +66,7 @@ use crate::state::stores::Stores;
 use crate::steps::sync_parent;
 use crate::{clients, server_settings};
 
-/// The state on this machine, without keys and clients.
+/// The state on this machine, without the clients.
 pub fn local(
     paths: &Paths,
     cluster: &Cluster,

@@ -131,7 +131,7 @@ fn a_backup_is_restored_with_new_keys_and_no_client_follows_by_itself() {
         let lock = format!("difato lock --dir {dir} nightly -- sh -c 'echo $DIFATO_TOKEN'");
         fleet.run(&lock).trim().parse().unwrap()
     };
-    fleet.run("rm c/keys/{host,guest}-*; difato backup --dir c --ssh --no-keys monday");
+    fleet.run("rm c/keys/{host,guest}-*; back-up monday");
     fleet.run("difato put --dir app greeting later");
     let (before, restore) = (token("app"), "--backup monday --machines $M2,$M3,$M4");
     let early = fleet.try_run(&format!("difato cluster change --dir c --yes {restore}"));
@@ -154,18 +154,18 @@ fn a_backup_is_restored_with_new_keys_and_no_client_follows_by_itself() {
     assert_eq!(fleet.run("difato get --dir app greeting"), "hello\n");
     assert!(token("app") > before);
 
-    let restored = fleet.run("difato backup --dir c --ssh tuesday; difato restore tuesday --dir d");
+    let restored = fleet.run("back-up tuesday; difato restore tuesday --dir d --keys c");
     assert!(
         restored.contains("host-0.x25519.key") && restored.contains("cluster restore"),
         "{restored}"
     );
-    fleet.run("[ -e d/keys/client-0.key ]; [ ! -e d/keys/admin.key ]");
+    fleet.run("for key in client-0 admin; do cmp {c,d}/keys/$key.key; done");
 }
 
 #[test]
 fn a_restore_replaces_the_present_generation_and_not_that_of_its_backup() {
     let fleet = Fleet::running();
-    fleet.run("difato backup --dir c --ssh --no-keys monday");
+    fleet.run("back-up monday");
     fleet.change("--machines $M0,$M1,$M3");
     fleet.run("difato put --dir app greeting later");
     fleet.stop("$M0 $M1 $M3");
@@ -195,10 +195,10 @@ fn a_restore_replaces_the_present_generation_and_not_that_of_its_backup() {
 #[test]
 fn u10_a_restore_with_new_keys_drops_the_same_requests_on_all_hosts() {
     let fleet = Fleet::running();
-    let early = fleet.run("difato backup --dir c --ssh --json early");
+    let early = fleet.run("back-up --json early");
     let kept = serde_json::from_str::<serde_json::Value>(&early).unwrap()["order"].as_u64();
     let before = format!("--before {}", kept.unwrap() + 1);
-    fleet.run("difato put --dir app greeting later; difato backup --dir c --ssh late");
+    fleet.run("difato put --dir app greeting later; back-up late");
     fleet.stop("$M0 $M1 $M2");
     fleet.run("difato server prepare --dir $M0 >0.pub");
     let planned = fleet.run(&format!("difato cluster plan --dir c --backup late {before} 0.pub"));

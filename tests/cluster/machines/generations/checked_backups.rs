@@ -8,7 +8,7 @@ use protocol::snapshot::Snapshot;
 
 use super::Fleet;
 use super::disasters::printed;
-use crate::backup::assert_refused;
+use crate::backup::{add_keys, assert_refused};
 
 const PLAN: &str = "difato cluster plan --dir c --keys cluster.keys 0.pub --backup";
 const CHANGE: &str = "difato cluster change --dir c --keys cluster.keys --yes --backup";
@@ -21,6 +21,11 @@ impl Fleet {
         fleet.change("");
         fleet.run("difato cluster save-keys --dir c cluster.keys; difato put --dir c k swordfish");
         fleet
+    }
+
+    /// Gives a backup the keys in the folder `BACKUP.keys`, as releases up to 0.7.0 did.
+    pub(super) fn add_keys(&self, backup: &str) {
+        add_keys(&self.site.file(backup), &self.site.file(&format!("{backup}.keys")));
     }
 
     /// Copies the backup `monday` with another state, and with intact digests.
@@ -38,22 +43,22 @@ fn g9_a_backup_succeeds_only_if_it_restores_although_files_were_rewritten() {
     fleet.run(
         "sed -i '/^#/d' c/cluster.toml $M0/cluster.toml
          difato backup --dir $M0 local --json | grep -q '\"state_loaded\":true'
-         difato backup --dir $M0 - >piped; difato backup --dir c --ssh remote
+         difato backup --dir $M0 - >piped; back-up remote
          for it in local piped remote; do
              difato backup --check $it; difato restore $it --dir from-$it
          done",
     );
 
-    fleet.run("cp $M0/keys/host-0.key kept; truncate -s 300 $M0/keys/host-0.key");
-    assert_refused(&fleet.try_run("difato backup --dir $M0 cut"), 3, "host-0.key was damaged");
+    fleet.run("cp local cut; cp -r $M0/keys cut.keys; truncate -s 300 cut.keys/host-0.key");
+    fleet.add_keys("cut");
     assert_refused(&fleet.try_run("difato backup --check cut"), 2, "host-0.key was damaged");
 
-    fleet.run("cp kept $M0/keys/host-0.key; sed -i '/^#/d' $M0/cluster.toml");
+    fleet.run("sed -i '/^#/d' $M0/cluster.toml");
     for target in ["bare", "- >piped"] {
         let script = format!("rm -f $M0/first-settings; difato backup --dir $M0 {target}");
         assert_refused(&fleet.try_run(&script), 3, "first-settings");
     }
-    fleet.run("difato backup --dir c --ssh mended; difato backup --check mended");
+    fleet.run("back-up mended; difato backup --check mended");
     for backup in ["bare", "cut"] {
         fleet.stop("$M0");
         fleet.run(&format!("rm -r c $M0; {CHANGE} {backup}"));
@@ -64,7 +69,7 @@ fn g9_a_backup_succeeds_only_if_it_restores_although_files_were_rewritten() {
 #[test]
 fn g9_no_restore_begins_with_a_state_that_does_not_load() {
     let fleet = Fleet::encrypted();
-    fleet.run("difato backup --dir c --ssh monday; difato server prepare --dir $M0 >0.pub");
+    fleet.run("back-up monday; difato server prepare --dir $M0 >0.pub");
     fleet.write_backup("broken", "nonsense", Some("coordination"));
     fleet.write_backup("unnamed", "difato coordination 5\nnonsense", None);
     fleet.site.hook("command='cat broken'");
@@ -90,7 +95,7 @@ fn g9_a_restore_with_outdated_saved_keys_names_and_blocks_the_spaces_without_a_k
          difato put --dir c --space vault k swordfish
          difato space encrypt --dir c --client 0 default
          cp cluster.keys old.keys; difato cluster save-keys --dir c cluster.keys
-         mv cluster.keys new.keys; difato backup --dir c --ssh monday",
+         mv cluster.keys new.keys; back-up monday",
     );
     let by_hand = format!(
         "difato server prepare --dir $M0 >0.pub; {PLAN} monday
@@ -119,21 +124,23 @@ fn g9_a_backup_without_any_request_has_its_encrypted_spaces() {
     let fleet = Fleet::new();
     fleet.init("--f 0 --machines $M0");
     fleet.change("");
-    let said = fleet.run("difato backup --dir c --ssh empty; difato restore empty --dir new");
+    let said = fleet.run("back-up empty; difato restore empty --dir new");
     assert!(said.contains("No key here opens the encrypted spaces default, etcd,"), "{said}");
 }
 
 #[test]
-fn g9_a_hosts_backup_restores_with_saved_keys_that_have_older_or_newer_clients() {
+fn g9_a_hosts_backup_with_keys_restores_with_saved_keys_that_have_older_or_newer_clients() {
     let fleet = Fleet::encrypted();
     fleet.run(
         "cp cluster.keys old.keys; difato client rotate 2 --dir c --ssh
-         difato backup --dir $M0 monday; difato backup --dir $M0 --no-keys bare
+         difato backup --dir $M0 monday; cp monday bare; cp -r $M0/keys monday.keys
          difato client rotate 0 --dir c --ssh; difato cluster save-keys --dir c cluster.keys",
     );
+    fleet.run("difato backup --dir $M0 later; cp -r $M0/keys later.keys");
+    ["monday", "later"].into_iter().for_each(|backup| fleet.add_keys(backup));
     let check = fleet.try_run("difato backup --check monday --keys old.keys");
     assert!(check.code == Some(0) && check.stderr.contains("newest key of client 2"), "{check}");
-    let check = "difato backup --dir $M0 later >said; difato backup --check later --keys old.keys";
+    let check = "difato backup --check later --keys old.keys";
     assert_refused(&fleet.try_run(check), 2, "lacks the newest key of client 0");
     fleet.stop("$M0");
     fleet.run("rm -r c $M0; difato restore monday --dir c --keys cluster.keys");
@@ -167,7 +174,7 @@ fn r10_a_restore_takes_lost_lines_from_the_folder_or_the_saved_keys() {
     }
     fleet.run("difato restore bare --dir saved --keys cluster.keys");
     assert_whole("saved");
-    fleet.run("difato backup --dir c --ssh monday; difato restore monday --dir fetched");
+    fleet.run("back-up monday; difato restore monday --dir fetched");
     assert_whole("fetched");
 
     fleet.run(&format!(
@@ -186,8 +193,8 @@ fn r10_a_restore_takes_lost_lines_from_the_folder_or_the_saved_keys() {
 fn g9_a_restore_that_is_refused_or_not_confirmed_blocks_no_space() {
     let fleet = Fleet::encrypted();
     fleet.run(
-        "difato backup --dir c --ssh monday; difato space encrypt --dir c --client 0 default
-         difato backup --dir c --ssh tuesday; difato server prepare --dir $M0 >0.pub; rm -r c",
+        "back-up monday; difato space encrypt --dir c --client 0 default
+         back-up tuesday; difato server prepare --dir $M0 >0.pub; rm -r c",
     );
     fleet.stop("$M0");
     for command in [CHANGE.replace("--yes", ""), PLAN.replace("0.pub", "0.pub 0.pub")] {
@@ -202,7 +209,7 @@ fn g9_a_restore_that_is_refused_or_not_confirmed_blocks_no_space() {
 #[test]
 fn g9_a_flawed_backup_gives_way_to_that_of_another_host() {
     let fleet = Fleet::running();
-    fleet.run("difato backup --dir c --ssh monday");
+    fleet.run("difato cluster save-keys --dir c cluster.keys; back-up monday");
     let mut archive = Archive::read(File::open(fleet.site.file("monday")).unwrap()).unwrap();
     archive.snapshot = Snapshot::of_chunks(3, 1, [b"nonsense".to_vec()]);
     archive.header.owner = Some("coordination".to_owned());
@@ -210,4 +217,31 @@ fn g9_a_flawed_backup_gives_way_to_that_of_another_host() {
     fleet.site.hook("case $MACHINE in *0) command='cat broken; exit 3' ;; esac");
     let said = fleet.try_run("difato backup --dir c --ssh tuesday; difato backup --check tuesday");
     assert!(said.code == Some(0) && said.stderr.contains("does not load there"), "{said}");
+}
+
+#[test]
+fn g9_a_backup_is_made_but_fails_while_the_saved_keys_lack_a_key_that_its_restore_needs() {
+    let fleet = Fleet::new();
+    fleet.init("--f 0 --machines $M0");
+    fleet.change("");
+    let backup = "rm -f monday; difato backup --dir c --ssh monday";
+    // The saved keys may be on this machine, or away, so that only the folder's note can tell.
+    let away = format!("mv cluster.keys away; trap 'mv away cluster.keys' EXIT; {backup}");
+    let assert_lacks = |script: &str, words: &str| {
+        let said = fleet.try_run(script);
+        assert!(said.code == Some(1) && said.stderr.contains(words), "{said}");
+        fleet.run("difato backup --check monday");
+        printed(&said.stderr, "save-keys").to_owned()
+    };
+    fleet.run(&assert_lacks(backup, "were never saved"));
+    for (step, words) in [
+        ("space create vault --client 0", "lack the key of the encrypted space vault"),
+        ("client add --ssh", "lack the newest client list"),
+    ] {
+        fleet.run(&format!("difato {step} --dir c"));
+        assert_lacks(&away, words);
+        fleet.run(&assert_lacks(backup, words));
+        fleet.run(&away);
+        fleet.run(&format!("{backup}; difato backup --check monday --keys cluster.keys"));
+    }
 }

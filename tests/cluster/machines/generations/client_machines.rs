@@ -93,7 +93,7 @@ fn g9_machines_follow_a_restore_from_saved_keys_that_a_new_machine_has_outdated(
     let fleet = Fleet::with_machine();
     fleet.run(
         "difato client setup --dir c b; difato client setup --dir c d
-         difato client rotate --dir c --ssh 4; difato backup --dir c --ssh --no-keys bare",
+         difato client rotate --dir c --ssh 4; back-up bare",
     );
     fleet.stop("$M0 $M1 $M2");
     fleet.run("rm -r c $M0 $M1 $M2");

@@ -168,6 +168,7 @@ fn w9_each_command_decodes_only_behind_the_lock() {
     };
     check("status --dir $M0", false, false);
     check("backup --dir $M0 local", true, true);
+    fleet.run("difato cluster save-keys --dir c k; difato cluster restore-keys --dir c k --all");
     check("backup --dir c --ssh remote", true, true);
     check("backup --check remote", true, false);
     check("put-back greeting --dir c --backup remote", true, false);

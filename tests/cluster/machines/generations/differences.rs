@@ -407,7 +407,7 @@ fn f9_hand_edits_and_their_mistakes_are_shown_together() {
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn f9_machines_that_have_not_followed_a_restore_or_a_move_are_shown() {
     let fleet = Fleet::with_two_folders();
-    fleet.run("difato backup --dir c --ssh --no-keys backup");
+    fleet.run("back-up backup");
     fleet.stop("$M0 $M1 $M2");
     fleet.run("rm -r c $M0 $M1 $M2");
     fleet.change("--keys cluster.keys --backup backup");
@@ -450,7 +450,7 @@ fn f9_a_colleague_sees_and_finishes_a_replacement_of_all_keys() {
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn f9_a_colleague_learns_of_a_restore_with_outdated_keys_from_the_hosts() {
     let fleet = Fleet::with_two_folders();
-    fleet.run("difato client rotate --dir c --ssh 1; difato backup --dir c --ssh --no-keys backup");
+    fleet.run("difato client rotate --dir c --ssh 1; back-up backup");
     fleet.stop("$M0 $M1 $M2");
     fleet.run("rm -r c $M0 $M1 $M2; cp cluster.keys old.keys");
     fleet.change("--keys cluster.keys --backup backup --older-clients --confirm-restore");

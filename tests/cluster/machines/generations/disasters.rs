@@ -25,7 +25,7 @@ impl Fleet {
         fleet.run(&printed(&said, "--to").replace("MACHINE", "app"));
         assert!(!fleet.run("difato status --dir c").contains("this folder"));
         fleet.run("[ -z $(find c -name 'admin.key' -o -name 'host-*') ]");
-        fleet.run("difato backup --dir c --ssh empty; difato backup --check empty");
+        fleet.run("back-up empty; difato backup --check empty");
         fleet.run("difato put --dir c --client 1 --secret password swordfish");
         fleet
     }
@@ -51,7 +51,7 @@ impl Fleet {
 
 #[test]
 #[ignore = "takes 15 s or more: .ci/run slow"]
-fn outdated_saved_keys_and_a_backup_restore_everything_and_no_host_gets_a_clients_key() {
+fn outdated_saved_keys_and_a_backup_with_keys_restore_everything_and_no_host_gets_a_clients_key() {
     let fleet = Fleet::set_up();
     fleet.run("cp cluster.keys old.keys");
     let changed = fleet
@@ -66,7 +66,8 @@ fn outdated_saved_keys_and_a_backup_restore_everything_and_no_host_gets_a_client
     let said = fleet.run(CHANGE);
     assert!(said.contains("Requests will pause for about 1 to "), "{said}");
     assert!(!fleet.run("difato status --dir c").contains("outdated"));
-    fleet.run("difato backup --dir c --ssh monday; difato backup --dir c --ssh --no-keys bare");
+    fleet.run("difato backup --dir c --ssh monday; cp monday bare; cp -r c/keys monday.keys");
+    fleet.add_keys("monday");
     assert!(fleet.run("difato backup --check monday --keys old.keys").contains("its state loads"));
     fleet.run("difato backup --check - --keys cluster.keys <bare");
     let open = fleet.try_run("chmod 644 old.keys; difato backup --check monday --keys old.keys");
@@ -105,7 +106,7 @@ fn the_saved_keys_bring_encrypted_spaces_back_and_no_host_gets_their_keys() {
          difato put --dir c --space team/a password marlin",
     );
     fleet.run(printed(&fleet.run("difato status --dir c"), "save-keys"));
-    fleet.run("difato backup --dir c --ssh monday; rm -r c");
+    fleet.run("back-up monday; rm -r c");
     fleet.stop("$M0 $M1 $M2");
     fleet.run(&format!("rm -r $M0 $M1 $M2; {CHANGE} --backup monday"));
     let both = "difato get --dir c password; difato get --dir c --space team/a password";
@@ -126,7 +127,7 @@ fn each_command_finishes_after_a_kill_at_any_step() {
     fleet.finish_despite_kills("difato cluster change --dir c --yes", &steps);
     fleet.run("difato cluster save-keys --dir c cluster.keys; difato put --dir c greeting hello");
     fleet.finish_despite_kills(&format!("{CHANGE} --machines $M0,$M3,$M2"), &steps);
-    fleet.run("difato backup --dir c --ssh monday; rm -r c");
+    fleet.run("back-up monday; rm -r c");
     fleet.stop("$M0 $M3 $M2");
     let steps = ["--version", "server prepare", "difato restore", "server finish"];
     fleet.finish_despite_kills(&format!("{CHANGE} --backup monday"), &steps);
@@ -143,10 +144,11 @@ fn what_restore_prints_works_after_a_change_of_generation() {
     fleet.run(printed(&status, "save-keys"));
     fleet.run(&format!(
         "{CHANGE}; difato client add --dir c --ssh
-         difato backup --dir c --ssh monday; difato backup --dir c --ssh --no-keys bare
+         back-up monday; cp monday bare; cp -r c/keys monday.keys
          tar -xzf all-keys.tar.gz -C c --skip-old-files
          difato client revoke 2 --dir c --ssh; difato cluster save-keys --dir c cluster.keys"
     ));
+    fleet.add_keys("monday");
     for (backup, way) in [("monday", "--keys"), ("bare", "--keys"), ("monday", "tar -xzf")] {
         let said = fleet.run(&format!("rm -r c; difato restore {backup} --dir c"));
         let change = format!("{} --yes", printed(&said, way));
@@ -163,7 +165,7 @@ fn a_restore_without_the_newest_client_list_needs_the_operators_word() {
     let fleet = Fleet::set_up();
     fleet.run(
         "difato client add --dir c --ssh; difato put --dir c --client 4 greeting hello
-         difato backup --dir c --ssh --no-keys bare; rm -r c",
+         back-up bare; rm -r c",
     );
     fleet.stop("$M0 $M1 $M2");
     let restore = format!("{CHANGE} --backup bare --machines $M3");
@@ -190,7 +192,7 @@ fn a_note_and_a_backup_restore_everything() {
     fleet.change("");
     fleet.run(
         r"difato put --dir c --client 1 --secret password swordfish
-          difato backup --dir c --ssh --no-keys monday
+          back-up monday
           difato cluster save-keys --dir c cluster.keys --print >text; [ $(wc -c <text) -lt 6000 ]
           (echo Production; fold -w 50 text) | sed 's/^/  /; s/$/\r/' >note
           difato backup --check monday --keys note",
@@ -226,7 +228,7 @@ fn a_bundle_from_before_the_set_up_gets_advice_that_helps() {
 fn a_wrong_file_is_refused_and_never_costs_the_admin_key() {
     let fleet = Fleet::set_up();
     fleet.run(
-        "difato backup --dir c --ssh monday; head -c -600 cluster.keys >cut; gzip -k cut
+        "back-up monday; head -c -600 cluster.keys >cut; gzip -k cut
          difato cluster init d; difato server export --dir d --id 0 >bundle
          difato cluster save-keys --dir d other; cksum monday cut other cluster.keys >sums",
     );
@@ -267,7 +269,7 @@ fn no_host_chooses_the_keys_that_clients_trust_after_a_restore() {
     }
     fleet.run(
         "sed 's/^version = 1/version = 2/' d/clients.toml >$M0/clients.toml
-         difato backup --dir c --ssh monday; difato restore monday --dir new
+         back-up monday; difato restore monday --dir new
          cmp <(grep ^key c/clients.toml) <(grep ^key new/clients.toml); grep ^key c/clients.toml
          cp c/clients.toml $M0; difato backup --dir $M0 on-host; difato restore on-host --dir bad",
     );
@@ -283,7 +285,7 @@ fn a_login_that_talks_changes_no_result_and_a_sudo_that_asks_changes_nothing() {
     let fleet = Fleet::running();
     fleet.site.hook(r"echo 'Authorised use only' >&2; printf 'Ready\nSwitched\n\377no line end'");
     fleet.change("");
-    fleet.run("difato backup --dir c --ssh monday; difato backup --check monday");
+    fleet.run("back-up monday; difato backup --check monday");
     let twice = fleet.run("for _ in 1 2; do difato client export --dir c --id 1 --to b; done");
     assert!(twice.contains("\nb: these keys are installed"), "{twice}");
 

@@ -234,7 +234,7 @@ fn f10_a_front_end_that_has_missed_its_restart_is_named_and_restarted() {
 
     // A restore leaves the client's key as it is.
     fleet.run("difato cluster save-keys --dir c cluster.keys");
-    fleet.run(&format!("difato backup --dir c --ssh --no-keys backup; {AWAIT_NEXT_SECOND}"));
+    fleet.run(&format!("back-up backup; {AWAIT_NEXT_SECOND}"));
     fleet.stop("$M0 $M1 $M2");
     let restore = "touch ignores; difato cluster change --dir c --keys cluster.keys --yes \
                    --backup backup --confirm-restore";
@@ -257,7 +257,7 @@ fn f10_changes_of_all_keys_and_restores_end_by_trying_the_machines() {
     fleet.site.hook("");
     fleet.ends_with("difato client update --dir c a", 0, works);
 
-    fleet.run("difato backup --dir c --ssh --no-keys backup");
+    fleet.run("back-up backup");
     fleet.stop("$M0 $M1 $M2");
     fleet.site.hook(A_DROPS_BUNDLES);
     fleet.ends_with(&format!("{change} --backup backup --confirm-restore"), 1, open);

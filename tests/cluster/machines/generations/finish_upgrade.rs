@@ -100,7 +100,7 @@ fn a_restore_finishes_the_upgrade_before_it_visits_a_client_machine() {
     let fleet = Fleet::at_level(3);
     fleet.install(3);
     fleet.run(&format!(
-        "difato backup --dir c --ssh old; {FINISH} --yes; difato backup --dir c --ssh new
+        "back-up old; {FINISH} --yes; back-up new
          difato client setup --dir c a"
     ));
     // This notes the level that a front end on the machine would meet.
@@ -125,7 +125,7 @@ fn a_restore_finishes_the_upgrade_before_it_visits_a_client_machine() {
 fn the_seal_of_a_restore_finishes_the_upgrade_or_names_the_command() {
     let fleet = Fleet::at_level(2);
     fleet.install(3);
-    fleet.run("difato backup --dir c --ssh old");
+    fleet.run("back-up old");
     fleet.stop("$M0 $M1 $M2");
     fleet.run(
         "for m in $M0 $M1 $M2; do difato server prepare --dir $m >$m.pub; done

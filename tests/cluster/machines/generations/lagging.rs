@@ -76,7 +76,7 @@ fn a_host_that_is_lost_after_the_seal_is_retired_and_replaced_by_the_next_plan()
     fleet.run(
         "for m in $M0 $M3; do
              difato server switch --dir $m c/plan.toml
-             difato retire --dir $m --id 1 2>&1 | grep '1 is retired'
+             difato retire --dir $m --id 1 --yes 2>&1 | grep '1 is retired'
          done; difato cluster seal --dir c",
     );
     assert_refused(&fleet.try_run(&format!("{change} 5m")), 1, "first delete c/plan.toml");

@@ -38,7 +38,7 @@ fn servers_from_bundles_and_from_a_restore_mark() {
     fleet.install(3);
     fleet.await_marks("c");
     fleet.run("difato send --dir c --client 0 hello");
-    fleet.run("difato cluster save-keys --dir c saved; difato backup --dir c --ssh monday");
+    fleet.run("difato cluster save-keys --dir c saved; back-up monday");
     fleet.stop("$M0 $M1 $M2");
     fleet.run("rm -r c $M0 $M1 $M2");
     fleet.change("--keys saved --backup monday --machines $M2,$M3,$M4");

@@ -172,7 +172,7 @@ fn j5_a_cluster_whose_snapshots_differ_is_not_sealed_and_a_restore_mends_it() {
     }
     let keys = fleet.try_run("difato cluster replace-keys --dir c --keys keys --yes");
     assert_refused(&keys, 1, "nothing was changed, because the guests' snapshots differ");
-    fleet.run("difato backup --dir c --ssh monday");
+    fleet.run("back-up monday");
     fleet.stop("$M0 $M1 $M2");
     fleet.run(&format!("{CHANGE} --backup monday --guest {fixed} --replay"));
     fleet.change("");
@@ -187,7 +187,7 @@ fn j7_a_restore_after_a_total_loss_uses_the_program_of_the_backup() {
     journal.enter(&caller, "pay ann bob 100");
     let [first, second] = ["1", "2"].map(|name| fleet.ledger(name));
     let digest = fleet.digest(&first);
-    fleet.run("difato backup --dir c --ssh monday; difato cluster save-keys --dir c keys");
+    fleet.run("back-up monday; difato cluster save-keys --dir c keys");
     fleet.change(&format!("--guest {second} --keys keys"));
     let said = fleet.run("difato backup --check monday --dir c");
     assert!(said.contains(&digest) && said.contains("The folder c has it."), "{said}");
@@ -267,7 +267,7 @@ fn j6_a_host_that_is_sealed_too_early_still_refuses_a_program_that_cannot_restor
     fleet.seal();
     let switch = format!("difato server switch --dir $M0 c/plan.toml --guest {unfit}");
     fleet.assert_refuses(&switch, "sealed already, so take a backup");
-    fleet.run("difato backup --dir c --ssh sealed");
+    fleet.run("back-up sealed");
     fleet.stop("$M0");
     fleet.run(&format!("{CHANGE} --backup sealed"));
     assert_eq!(fleet.send("balance ann"), "v1 balance 100");
@@ -285,7 +285,7 @@ fn a_cluster_that_names_no_program_gets_one_and_then_ignores_the_flag() {
     assert_eq!(fleet.send("deposit ann 100"), "v1 entry 1: deposited 100");
     assert_eq!(fleet.send("pay ann bob 100"), "v1 entry 2: paid 100, fee 0");
     assert!(server.stderr().contains("run `difato cluster change --guest PROGRAM` once"));
-    fleet.run("difato backup --dir c --ssh unnamed");
+    fleet.run("back-up unnamed");
 
     // Here the unit must not start a second server.
     fleet.site.hook(r#"command=$(printf %s "$command" | sed 's/systemctl enable/true/')"#);

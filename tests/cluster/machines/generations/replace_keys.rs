@@ -44,7 +44,7 @@ fn f8_no_old_key_works_and_an_earlier_backup_restores() {
     let fleet = Fleet::with_two_folders();
     fleet.run("ssh a difato put s secret --secret --readers 4");
     fleet.run(&format!("difato client add --dir c --ssh; {SAVE}"));
-    fleet.run("difato backup --dir c --ssh --no-keys backup");
+    fleet.run("back-up backup");
     fleet.run("cp -a d fork; difato client add --dir fork --force");
     fleet.steal_everything();
 
@@ -161,7 +161,7 @@ fn f8_a_run_can_follow_one_that_has_lost_against_a_colleague() {
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn f8_a_restore_can_follow_a_run_that_has_not_reached_the_hosts() {
     let fleet = Fleet::with_two_folders();
-    fleet.run("difato backup --dir c --ssh --no-keys backup");
+    fleet.run("back-up backup");
     fleet.steal_everything();
     let replace = format!("{REPLACE} --yes");
     fleet.site.hook("case $command in *trust-admin-key*) exit 1 ;; esac");

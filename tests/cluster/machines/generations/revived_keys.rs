@@ -25,7 +25,7 @@ impl Fleet {
         fleet.run(
             "difato client setup --dir c a; difato put --dir c k v
              difato space create vault --dir c --client 0 --users all
-             difato put --dir c --space vault k old; difato backup --dir c --ssh --no-keys early
+             difato put --dir c --space vault k old; back-up early
              difato cluster save-keys --dir c cluster.keys; cp cluster.keys old.keys
              difato cluster restore-keys --dir old old.keys",
         );
@@ -86,8 +86,9 @@ fn g9_no_restore_takes_keys_from_before_their_replacement_without_the_operators_
     fleet.site.hook("case $command in *server?finish*) cp $MACHINE/ended/sealed.backup . ;; esac");
     fleet.run(&format!(
         "{REPLACE}; cp cluster.keys new.keys; difato backup --dir $M0 of-host
-         difato backup --dir c --ssh whole; difato backup --dir c --ssh --no-keys bare"
+         back-up whole; cp whole bare; cp -r c/keys whole.keys"
     ));
+    fleet.add_keys("whole");
     fleet.ends_with("difato backup --check whole --keys old.keys", 2, "the newest admin key");
     let plan = "difato server prepare --dir $M0 >0.pub
                 difato cluster plan --dir c --keys cluster.keys 0.pub --backup";
@@ -124,7 +125,7 @@ fn g9_after_older_clients_the_status_demands_new_keys_in_every_folder_until_they
     let fleet = Fleet::with_thief();
     fleet.run(&format!(
         "cp -a c d; difato client revoke --dir c --ssh 4; {REPLACE}
-         difato backup --dir c --ssh --no-keys bare; cp c/keys/spaces/etcd.key found.key"
+         back-up bare; cp c/keys/spaces/etcd.key found.key"
     ));
     assert!(!fleet.thief_rules());
     fleet.lose_folder_and_newer_keys();
@@ -187,7 +188,7 @@ fn g9_the_note_of_a_restore_reaches_a_folder_that_has_no_space_keys() {
     fleet.change("");
     fleet.run(
         "difato cluster save-keys --dir c cluster.keys; cp cluster.keys old.keys; cp -a c d
-         difato client rotate --dir c --ssh 1; difato backup --dir c --ssh --no-keys bare",
+         difato client rotate --dir c --ssh 1; back-up bare",
     );
     fleet.lose_folder_and_newer_keys();
     fleet.run(&format!(
@@ -229,7 +230,7 @@ fn g9_a_replaced_space_key_does_not_return_unnoticed_with_an_older_backup() {
     let fleet = Fleet::with_thief();
     fleet.run(
         "difato space create open --dir c --client 0 --plain --users all
-         rm early; difato backup --dir c --ssh --no-keys early
+         rm early; back-up early
          for space in vault open; do difato space encrypt $space --dir c --client 0; done
          difato cluster save-keys --dir c cluster.keys; cp cluster.keys new.keys",
     );

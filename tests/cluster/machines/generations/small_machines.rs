@@ -70,7 +70,7 @@ fn a_restore_fits_a_fitted_capacity_again_without_the_old_folder() {
     let fleet = Fleet::running();
     fleet.run(
         "difato cluster save-keys --dir c saved; difato cluster fit --dir c --at-most 512MiB
-         difato backup --dir c --ssh --no-keys monday",
+         back-up monday",
     );
     assert_eq!(capacity_mib(&fleet), 512);
     fleet.stop("$M0 $M1 $M2");

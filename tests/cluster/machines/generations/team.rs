@@ -285,7 +285,7 @@ fn f7_shared_saved_keys_lose_no_key() {
     assert_eq!(fleet.run("difato get --dir new --client 4 k"), "v\n");
 
     // Without the cluster, the file itself shows the rival list.
-    fleet.run("difato backup --dir c --ssh --no-keys backup; difato client add --dir fork --force");
+    fleet.run("back-up backup; difato client add --dir fork --force");
     fleet.stop("$M0 $M1 $M2");
     fleet.run(&format!("{ALL_LOSE_SSH}; difato client add --dir fork --force"));
     let save = "difato cluster save-keys --dir fork";

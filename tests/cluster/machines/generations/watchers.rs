@@ -31,7 +31,7 @@ pub(super) fn get(from: &Running, path: &str) -> String {
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn watchers_with_old_files_report_a_newer_generation_and_follow_new_files() {
     let fleet = Fleet::running();
-    fleet.run(&format!("{COPY_KEY}; cp c/cluster.toml w; difato backup --dir c --ssh monday"));
+    fleet.run(&format!("{COPY_KEY}; cp c/cluster.toml w; back-up monday"));
     let [exporter, dashboard] = ["exporter", "dashboard"].map(|it| watcher(&fleet, it));
     let await_ready = |words: &str| {
         until(words, || {

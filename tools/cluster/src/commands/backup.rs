@@ -5,6 +5,7 @@ mod check;
 pub mod restore;
 mod same_keys;
 mod trial;
+mod unsaved_keys;
 
 use std::io;
 use std::io::{ErrorKind, IsTerminal};
@@ -12,8 +13,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use cluster_folder::state::archive::Archive;
+use cluster_folder::state::backup::Backup;
 pub use cluster_folder::state::decoding::use_decoders;
-use cluster_folder::state::{cannot_create, date, exists, parent_of, save};
+use cluster_folder::state::{cannot_create, date, exists, parent_of};
 use cluster_folder::{Folder, registers, state};
 use nix::sys::signal::{SigSet, Signal};
 use serde_json::json;
@@ -21,7 +23,6 @@ use shared_registers::cluster::{Cluster, Paths};
 
 use crate::commands::backup::args::BackupArgs;
 use crate::error::bad_input;
-use crate::health::operator_folder;
 use crate::{catch_up, output, remote};
 
 /// Runs `difato backup`.
@@ -39,32 +40,46 @@ pub fn run(args: &BackupArgs) -> Result<()> {
         catch_up::try_compare(dir);
     }
     let (mut archive, folder) = collect(dir, args)?;
-    operator_folder::remind(dir);
-    if piped {
-        archive.write(io::stdout().lock()).context("cannot write the backup")?;
-        return trial::run(&mut archive, &folder).map(drop);
+    let bytes = if piped { stream(&archive).map(|()| 0)? } else { save(&archive, parent, args)? };
+    let facts = trial::run(&mut archive, &folder)?.filter(|facts| facts.is_loaded);
+    if !piped {
+        output::print(&summary(args, &archive, bytes, facts.is_some()))?;
     }
+    let encrypted = facts.map(|facts| facts.encrypted);
+    unsaved_keys::check(&folder, &Backup::cut(archive, None)?, encrypted)
+}
+
+fn stream(archive: &Archive) -> Result<()> {
+    // A backup holds no key, so a file whose mode cannot be changed is no reason to go without.
+    let _ = output::make_private();
+    archive.stream_checked(&output::stdout_file()?).context("cannot write the backup")
+}
+
+/// Returns the size of the file.
+fn save(archive: &Archive, parent: &Path, args: &BackupArgs) -> Result<u64> {
     let blocked = finish_despite_signals()?;
-    let at = args.file.display();
-    let bytes = save(&archive, parent, &args.file).map_err(|error| match error.kind() {
+    let bytes = archive.save_checked(parent, &args.file).map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => exists(&args.file),
         _ => cannot_create(&args.file, &error),
     })?;
     blocked.thread_unblock().context("cannot unblock signals")?;
-    let is_loaded = trial::run(&mut archive, &folder)?;
-    let (order, keys) = (archive.snapshot.delivered().0, archive.header.keys.len());
-    output::print(&if args.json {
-        json!({
-            "file": at.to_string(), "bytes": bytes, "order": order, "key_files": keys,
-            "taken": date(archive.header.taken_us), "may_be_stale": archive.header.may_be_stale,
-            "state_loaded": is_loaded,
-        })
-        .to_string()
-    } else {
-        format!(
-            "Saved all requests up to number {order} and {keys} key files in {at} ({bytes} bytes)."
-        )
-    })
+    Ok(bytes)
+}
+
+fn summary(args: &BackupArgs, archive: &Archive, bytes: u64, is_loaded: bool) -> String {
+    let (at, order) = (args.file.display(), archive.snapshot.delivered().0);
+    if !args.json {
+        return format!(
+            "Saved all requests up to number {order} in {at} ({bytes} bytes).\n\
+             It holds no keys. A restore takes them from the saved keys or the cluster folder."
+        );
+    }
+    let result = json!({
+        "file": at.to_string(), "bytes": bytes, "order": order,
+        "key_files": archive.header.keys.len(), "taken": date(archive.header.taken_us),
+        "may_be_stale": archive.header.may_be_stale, "state_loaded": is_loaded,
+    });
+    result.to_string()
 }
 
 fn collect(dir: &Path, args: &BackupArgs) -> Result<(Archive, Folder)> {
@@ -94,15 +109,10 @@ fn collect(dir: &Path, args: &BackupArgs) -> Result<(Archive, Folder)> {
              `difato client apply` here with the newest keys/clients.key",
         );
     }
-    if !args.no_keys {
-        archive.take_keys_of(&folder).map_err(|error| {
-            bad_input(format!("{error:#}; run the command as root, or with --no-keys"))
-        })?;
-    }
     Ok((archive, folder.unlock()))
 }
 
-/// Blocks the signals that it returns, so that no temporary file with keys stays behind.
+/// Blocks the signals that it returns, so that no temporary file with keys or data stays behind.
 fn finish_despite_signals() -> Result<SigSet> {
     let signals = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGXFSZ];
     let signals = SigSet::from_iter(signals);

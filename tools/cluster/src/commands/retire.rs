@@ -5,10 +5,7 @@
 
 pub mod args;
 
-use std::io;
-use std::io::{BufRead, IsTerminal, Read, Write};
-
-use anyhow::{Context, Result};
+use anyhow::Result;
 use cluster_folder::{Folder, retired};
 use serde_json::json;
 use shared_registers::cluster::{Retired, RetiredServer};
@@ -17,10 +14,7 @@ use shared_registers::layout;
 
 use crate::commands::retire::args::RetireArgs;
 use crate::error::bad_input;
-use crate::output;
-
-/// The maximum bytes read from the answer to the confirmation prompt.
-const LONGEST_ANSWER: u64 = 100;
+use crate::{output, question};
 
 /// Runs `difato retire`.
 pub fn run(args: &RetireArgs) -> Result<()> {
@@ -69,10 +63,11 @@ pub fn run(args: &RetireArgs) -> Result<()> {
     } else {
         None
     };
-    if let Some(warning) = warning
-        && !confirm(id, &warning)?
-    {
-        return Err(bad_input(format!("server {id} is not retired")));
+    warning.iter().for_each(|warning| output::eprint(warning));
+    // The command asks even without a warning, because this machine does not know which hosts on
+    // other machines have lost records.
+    if !args.yes {
+        question::ask_to(&format!("retire server {id}, and lose any write that only it has"))?;
     }
     list.retired.retain(|entry| entry.id != id.0);
     list.retired.push(RetiredServer { id: id.0, below: floors[id.index()] | 1 });
@@ -86,17 +81,4 @@ pub fn run(args: &RetireArgs) -> Result<()> {
          servers are running.",
         registers.display()
     ))
-}
-
-/// Prints the warning, and asks for confirmation on a terminal. Without a terminal, returns true.
-fn confirm(id: ServerId, warning: &str) -> Result<bool> {
-    output::eprint(warning);
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        return Ok(true);
-    }
-    write!(io::stderr(), "Retire server {id} anyway? [y/N] ")?;
-    let mut answer = String::new();
-    let mut input = io::stdin().lock().take(LONGEST_ANSWER);
-    input.read_line(&mut answer).context("cannot read the answer")?;
-    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }

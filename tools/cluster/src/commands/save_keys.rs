@@ -41,6 +41,9 @@ pub fn run(args: &SaveKeysArgs) -> Result<()> {
     if args.file == Path::new("-") {
         return Err(bad_input("the admin key moves into this file, so it needs a name, not -"));
     }
+    if args.print {
+        output::make_private()?;
+    }
     check_is_set_up(&args.dir)?;
     let comparison = catch_up::compare(&args.dir)?;
     if let Some(saved) = args.file.is_file().then(|| SavedKeys::read(&args.file).ok()).flatten() {

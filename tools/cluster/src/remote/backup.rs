@@ -62,6 +62,7 @@ fn fetch_from(
     allow_stale: bool,
 ) -> Result<Fetched> {
     let timeout = humantime::format_duration(timeout).to_string();
+    // A host of release 0.7.0 would send its keys without `--no-keys`.
     let mut words = vec!["difato", "backup", "--dir", unit::DIR, "--no-keys", "-"];
     words.extend(["--timeout", &timeout]);
     words.extend(allow_stale.then_some("--allow-stale"));
@@ -71,8 +72,12 @@ fn fetch_from(
         read.map(|archive| received = Some(archive))
     });
     // This folder may have what the host lacks, and the result is tried out again.
-    let is_flawed = ended.as_ref().err().and_then(ssh::exit_code) == Some(FLAWED.into());
-    if !is_flawed {
+    let code = ended.as_ref().err().and_then(ssh::exit_code);
+    let is_flawed = code == Some(FLAWED.into());
+    // A host with a copy of the operator's folder exits with 1 after a good backup if that copy
+    // knows of no saved keys. Only this folder's knowledge of them counts.
+    let is_whole = code == Some(1) && received.is_some();
+    if !is_flawed && !is_whole {
         ended?;
     }
     let mut archive = received.context("its backup is unusable")?;

@@ -133,7 +133,7 @@ pub(super) fn read(path: &Path) -> Result<Opened> {
     opened.map_err(|why| refused(path, &why))
 }
 
-fn read_folder(dir: &Path) -> Result<Files> {
+pub(super) fn read_folder(dir: &Path) -> Result<Files> {
     let mut names = kinds::find(&Paths::new(dir), Rule::Saved)?;
     names.extend([LABEL, CONFIG].map(str::to_owned));
     names.retain(|name| dir.join(name).is_file());

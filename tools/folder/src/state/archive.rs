@@ -66,7 +66,7 @@ pub struct Header {
     pub owner: Option<String>,
     /// The text of `clients.toml`, if clients were added, revoked or rotated.
     pub clients: Option<String>,
-    /// The names of the key files.
+    /// The names of the key files. Only backups of releases up to 0.7.0 have any.
     pub keys: Vec<String>,
     /// The public keys of the first clients, for a restore with new keys.
     pub publics: Option<Vec<PublicKey>>,

@@ -38,7 +38,7 @@ pub struct Backup {
     pub archive: Archive,
     /// How many requests were dropped (U10).
     pub dropped: u64,
-    /// What hosts get. It has no key file, because a client's key opens secrets.
+    /// What hosts get. It lacks the key files of an older backup, because those open secrets.
     pub for_hosts: Arc<Archive>,
 }
 

@@ -16,6 +16,7 @@ use super::decoding::{self, Failure, NotReplayed};
 use super::hosts::LocalHost;
 use super::limits::POLL;
 use super::stores::Stores;
+use super::tags::Torn;
 
 /// The state of the cluster, as far as one host knows it.
 pub(super) struct State {
@@ -36,7 +37,8 @@ pub(super) fn capture(
         // Looking only at the newest records is faster, but a guest that lags has older snapshots.
         let state = attempt(host, cluster, stores, Streams::stable)
             .or_else(|_| attempt(host, cluster, stores, Streams::first));
-        let is_final = state.as_ref().err().is_none_or(|error| error.is::<Failure>());
+        let is_lasting = |error: &anyhow::Error| error.is::<Failure>() || error.is::<Torn>();
+        let is_final = state.as_ref().err().is_none_or(is_lasting);
         if is_final || !host.runs || began.elapsed() > patience {
             return state;
         }
@@ -54,6 +56,7 @@ fn attempt(
     let incarnation = host.streams.incarnation();
     let stable = host.streams.stable_checkpoints(start);
     let snapshot = stable.iter().find_map(|at| stores.load(at).transpose()).transpose()?;
+    host.check_tags(snapshot.as_ref().map(|snapshot| &snapshot.checkpoint().cut[..]))?;
     let state = decoding::replay(&host.file, cluster, host.id, snapshot.as_ref());
     if snapshot.is_none() && state.is_err() {
         stores.check_decoders()?;

@@ -26,6 +26,7 @@ use super::capture::{State, capture};
 use super::limits::{CLOCK_SKEW, POLL, QUIET, QUIET_HEARTBEATS};
 use super::now;
 use super::stores::Stores;
+use super::tags;
 use crate::error::bad_input;
 use crate::files::open_regular;
 use crate::{Folder, registers, retired};
@@ -132,6 +133,7 @@ pub(super) struct LocalHost {
     pub(super) streams: Streams,
     pub(super) file: File,
     words: Arc<MappedReadOnly>,
+    paths: Paths,
 }
 
 impl LocalHost {
@@ -140,7 +142,20 @@ impl LocalHost {
         let words = Arc::new(MappedReadOnly::map(&file)?);
         let streams = registers::attach(cluster.geometry(id), words.clone());
         let streams = streams.map_err(|why| anyhow!("it {why}"))?;
-        Ok(LocalHost { id, runs: Folder::host_runs(paths, id), streams, file, words })
+        let runs = Folder::host_runs(paths, id);
+        Ok(LocalHost { id, runs, streams, file, words, paths: paths.clone() })
+    }
+
+    /// Fails if a record after the `cut` of a snapshot does not fit its tag (T2). Without a
+    /// snapshot, that covers all records.
+    pub(super) fn check_tags(&self, cut: Option<&[u64]>) -> Result<()> {
+        let geometry = self.streams.geometry();
+        let Some(tags) = tags::load(&self.paths, geometry)? else { return Ok(()) };
+        for writer in ServerId::all(geometry.n) {
+            let after = Seq(cut.and_then(|cut| cut.get(writer.index())).copied().unwrap_or(0));
+            tags::check_stream((&*self.words, geometry), &tags, writer, after)?;
+        }
+        Ok(())
     }
 
     pub(super) fn word(&self, index: usize) -> u64 {

@@ -20,6 +20,7 @@ use crate::clients::list::ClientList;
 use crate::error::bad_input;
 
 /// What a backup's state has shown.
+#[derive(Debug)]
 pub struct StateFacts {
     /// Whether the application's part was loaded too. Only the coordination service's can be.
     pub is_loaded: bool,

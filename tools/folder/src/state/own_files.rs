@@ -1,17 +1,14 @@
 //! What a backup takes from the folder in which the command runs. So the host that supplies the
 //! state chooses no key that clients trust after a restore.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use client::directory;
 use client::directory::Directory;
-use shared_registers::cluster::Paths;
 
 use crate::cluster_text::ClusterText;
-use crate::files::{is_plain_name, read_settings};
-use crate::kinds::Rule;
+use crate::files::read_settings;
 use crate::state::archive::Archive;
-use crate::state::read_whole;
-use crate::{Folder, LockedFolder, kinds};
+use crate::{Folder, LockedFolder};
 
 impl Archive {
     /// The public keys and the addresses in `cluster.toml`.
@@ -37,21 +34,4 @@ impl Archive {
         }
         Ok(is_newest)
     }
-
-    /// The key files.
-    pub fn take_keys_of(&mut self, folder: &LockedFolder) -> Result<()> {
-        self.header.keys = key_files(&folder.paths)?;
-        let read = |name: &String| read_whole(&folder.paths.keys().join(name));
-        self.key_contents = self.header.keys.iter().map(read).collect::<Result<_>>()?;
-        Ok(())
-    }
-}
-
-/// The files in `keys` that a backup takes along.
-fn key_files(paths: &Paths) -> Result<Vec<String>> {
-    let all = kinds::find(paths, Rule::InBackup);
-    let all = all.with_context(|| format!("cannot list {}", paths.keys().display()))?;
-    let names = all.iter().filter_map(|name| name.strip_prefix("keys/"));
-    let is_file = |name: &&str| is_plain_name(name) && !paths.keys().join(name).is_dir();
-    Ok(names.filter(is_file).map(String::from).collect())
 }

@@ -34,7 +34,7 @@ use crate::{Folder, folder, kept, migrate, new_folder, steps};
 /// The note in the new folder, with the digest of the state from which it began. A second run
 /// recognises its own work by it.
 const NOTE: &str = ".migrated-from";
-/// The operator's files that neither backups nor saved keys have, and that fit a new cluster id.
+/// The operator's files that the saved keys do not have, and that fit a new cluster id.
 const FURTHER_FILES: [&str; 6] = [
     "first-settings",
     "saved-keys.toml",
@@ -196,7 +196,7 @@ fn copy_files(folders: &[Paths], cluster: &Cluster, new: &Paths) -> Result<()> {
             }
         }
     }
-    let mut own = [names(operator, Rule::Saved)?, names(operator, Rule::InBackup)?].concat();
+    let mut own = [names(operator, Rule::Saved)?, names(operator, Rule::Migrated)?].concat();
     own.extend(FURTHER_FILES.map(String::from));
     own.extend(marks(operator)?);
     let chat = operator.dir().join(CHAT);

@@ -68,7 +68,7 @@ pub fn create(
         if let Some(saved) = saved {
             add_servers_keys(&folder, saved)?;
             saved.complete(&mut folder)?;
-            saved.note_in(&folder)?;
+            saved.hand_over_to(&folder)?;
         }
         folder.finish_list()?;
         drop(folder);
@@ -125,7 +125,7 @@ pub(super) fn write_servers(
     Ok(())
 }
 
-/// The key files of the servers and the operator that the backup did not have.
+/// The key files of the servers and the operator that the restore did not find.
 pub fn missing_keys(paths: &Paths, cluster: &Cluster) -> Vec<String> {
     let files = ServerId::all(cluster.n()).flat_map(|id| {
         let secret = (!cluster.plan().is_empty()).then(|| host::secret_path(paths, id));

@@ -32,9 +32,9 @@ pub struct BackupArgs {
     /// Fetch the state from a server's machine, over ssh.
     #[arg(long)]
     pub(crate) ssh: bool,
-    /// Leave out the key files.
-    #[arg(long)]
-    pub(crate) no_keys: bool,
+    /// No backup has keys. Release 0.7.0 gives this flag to the hosts from which it fetches one.
+    #[arg(long, hide = true)]
+    no_keys: bool,
     /// Save what this machine has, even if other hosts may have newer requests.
     #[arg(long)]
     pub(crate) allow_stale: bool,
@@ -48,8 +48,10 @@ pub struct BackupArgs {
 
 const BACKUP: &str = "\
 The cluster may be running or stopped. The backup holds every request that was answered before the
-command began, cluster.toml, and the key files in DIR/keys. It lacks the keys of encrypted spaces,
-so their values stay unreadable. Everything else in the backup is unencrypted.
+command began, and cluster.toml. It holds no secret key, so a restore also needs the saved keys or
+the cluster's folder. Encrypted values stay encrypted, and everything else is readable.
+If the saved keys of a cluster on machines lack a key that a restore needs, the command writes the
+backup, says so, and exits with 1.
 Exit code 3 means that the backup is written, but cannot be restored as it is.";
 
 /// `difato restore`.
@@ -61,8 +63,8 @@ pub struct RestoreArgs {
     /// The folder to create. If it exists, it must be empty.
     #[arg(long, env = "DIFATO_DIR")]
     pub(crate) dir: PathBuf,
-    /// The file of `difato cluster save-keys`, for the keys and settings that the backup lacks.
-    #[arg(long, value_name = "FILE", conflicts_with = "plan")]
+    /// Where the keys come from: the file of `difato cluster save-keys`, or the old cluster folder.
+    #[arg(long, value_name = "PATH", conflicts_with = "plan")]
     pub(crate) keys: Option<PathBuf>,
     /// Restore with new keys, on one host of this plan. DIR is the folder of `server prepare`.
     #[arg(long, value_name = "FILE",

@@ -12,6 +12,7 @@ use cluster_folder::state::backup::Backup;
 use cluster_folder::state::closed_spaces::name_spaces;
 use cluster_folder::state::date;
 use cluster_folder::state::loaded::StateFacts;
+use coordination::KeyId;
 use serde_json::json;
 use shared_registers::cluster::{Paths, ProgramDigest};
 
@@ -51,10 +52,10 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
         at_hand.as_ref().is_none_or(|it| it.0.find(space, *id).is_none())
     };
     let closed = Vec::from_iter(encrypted.iter().filter(lacks).map(|it| it.0.as_str()));
-    let encrypted = Vec::from_iter(encrypted.iter().map(|it| it.0.as_str()));
     if let Some(saved) = &saved {
-        check_keys(saved, &backup, &closed)?;
+        check_keys(saved, &backup, &encrypted)?;
     }
+    let encrypted = Vec::from_iter(encrypted.iter().map(|it| it.0.as_str()));
     let (order, taken) = (backup.archive.snapshot.delivered().0, date(header.taken_us));
     let (at, keys) = (args.file.display(), header.keys.len());
     if args.json {
@@ -118,37 +119,20 @@ fn describe_program(digest: ProgramDigest, folder: Option<(&Path, bool)>) -> Str
     format!("\nA restore needs the program with the SHA-256 sum {digest}.\n{found}")
 }
 
-/// `closed` are the backup's spaces that the saved keys do not open.
-fn check_keys(saved: &SavedKeys, backup: &Backup, closed: &[&str]) -> Result<()> {
+/// `encrypted` are the backup's spaces.
+fn check_keys(saved: &SavedKeys, backup: &Backup, encrypted: &[(String, KeyId)]) -> Result<()> {
     let at = saved.path.display();
-    let without_key = backup.clients_without_key(saved);
-    let lacks = if backup.has_lost_clients(saved) {
-        "the newest client list"
-    } else if backup.has_rival_clients(saved) {
-        "changes of clients that the backup has"
-    } else if without_key.contains(&0) || saved.lacking_clients().contains(&0) {
-        "the newest key of client 0"
-    } else if saved.admin_key().is_none()
-        && (backup.settings().cluster()?.admin_key().is_some() || !saved.has_servers_keys())
-    {
-        "the admin key, or the servers' keys"
-    } else if backup.archive.client_list() > saved.client_list()
-        && saved.cluster.admin_key().is_some()
-        && saved.cluster.admin_key() != backup.settings().cluster()?.admin_key()
-    {
-        "the newest admin key"
-    } else if !closed.is_empty() {
-        &format!("the key of {}", name_spaces(closed))
-    } else {
-        for id in without_key {
-            output::eprint(&format!(
-                "{at} lacks the newest key of client {id}, which a restore does not need; update \
-                 it with `difato cluster save-keys`"
-            ));
-        }
-        return Ok(());
-    };
-    Err(bad_input(format!(
-        "the backup is whole, but {at} lacks {lacks}; update it with `difato cluster save-keys`"
-    )))
+    if let Some(lacking) = saved.lacking(backup, encrypted)? {
+        return Err(bad_input(format!(
+            "the backup is whole, but {at} lacks {lacking}; update it with `difato cluster \
+             save-keys`"
+        )));
+    }
+    for id in backup.clients_without_key(saved) {
+        output::eprint(&format!(
+            "{at} lacks the newest key of client {id}, which a restore does not need; update it \
+             with `difato cluster save-keys`"
+        ));
+    }
+    Ok(())
 }

@@ -1,11 +1,13 @@
 //! `difato restore`: a backup goes in, and the folder of a new cluster with its state comes out.
 //!
-//! The whole backup is verified first. The keys stay the same: every MAC and signature covers the
-//! cluster id, so nothing from the old cluster is valid in the new one.
+//! The whole backup is verified first. The keys come from the saved keys or the old folder, and
+//! stay the same: every MAC and signature covers the cluster id, so nothing from the old cluster is
+//! valid in the new one.
 
 use std::net::SocketAddr;
 
 use anyhow::{Result, anyhow};
+use cluster_folder::admin::Admin;
 use cluster_folder::clients::KeyFiles;
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::revived_keys::has_replaced_a_key;
@@ -29,7 +31,7 @@ use super::finish_despite_signals;
 use crate::commands::backup::args::RestoreArgs;
 use crate::error::bad_input;
 use crate::health::level::finish_command;
-use crate::health::operator_folder::read_saved_keys;
+use crate::health::operator_folder::warn_if_readable;
 use crate::health::revived_keys;
 use crate::local::guest::{runs_here, try_for_others, try_here};
 use crate::local::program_wish::ProgramWish;
@@ -40,7 +42,8 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
     new_folder::check_unused(&args.dir)?;
     let refused = |why: &str| bad_input(format!("cannot restore {}: {why}", args.file.display()));
     let wish = ProgramWish::read(args.guest.as_deref(), args.replay)?;
-    let saved = args.keys.as_deref().map(read_saved_keys).transpose()?;
+    let saved = args.keys.as_deref().map(SavedKeys::read_for_restore).transpose()?;
+    args.keys.as_deref().into_iter().for_each(warn_if_readable);
     let mut backup = Backup::read_for(&args.dir, &args.file, args.before)?;
     if let Some(saved) = &saved {
         saved.check_cluster(&backup.settings().cluster()?, &args.file)?;
@@ -55,7 +58,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
             output::eprint(&format!("neither file has the newest key of client {id}"));
         }
     }
-    backup.complete(saved.as_ref(), None)?;
+    backup.complete(saved.as_ref(), saved.as_ref().and_then(SavedKeys::old_folder))?;
     saved.iter().try_for_each(|saved| backup.archive.config.keep_planned(&saved.cluster))?;
     backup.settings().weaker_defaults().iter().for_each(|warning| output::eprint(warning));
     if let Some(digest) = wish.for_restore(&backup)? {
@@ -163,6 +166,11 @@ fn summary(
     if !cluster.plan().is_empty() && !missing.is_empty() {
         return text + &with_new_keys(args, &missing);
     }
+    if args.keys.is_none() && header.keys.is_empty() {
+        text += "This folder has no keys, because the backup has none. Remove it, and restore again \
+             with --keys,\nwhich names the saved keys or the old cluster folder. Or supply the \
+             keys by hand, as follows.\n";
+    }
     text += "Next:\n  Stop the old cluster, and give every client the new cluster.toml.\n";
     let is_vm = matches!(header.guests, GuestKind::Vm);
     if !missing.is_empty() {
@@ -170,7 +178,7 @@ fn summary(
             true => "Give each machine its old folder keys/".to_owned(),
             false => format!("Put the old key files into {at}/keys"),
         };
-        text += &format!("  {what}. The backup lacks {}.\n", missing.join(", "));
+        text += &format!("  {what}. The new folder lacks {}.\n", missing.join(", "));
     }
     // The backup does not know of later changes.
     let place = if is_vm { "on each host" } else { "in the new folder" };
@@ -214,14 +222,20 @@ fn with_new_keys(args: &RestoreArgs, missing: &[String]) -> String {
     let guest = args.guest.as_deref().map(|path| format!(" --guest {}", quote_path(path)));
     let guest = guest.unwrap_or_default() + if args.replay { " --replay" } else { "" };
     let change = format!("difato cluster restore {file} --dir {at}{before}{guest}");
+    let ways = if Admin::open(&args.dir, None).is_ok() {
+        format!(":\n  {change}")
+    } else {
+        format!(
+            ", with the file of `cluster save-keys`:\n  \
+             {change} --keys {keys}\n\
+             If you have saved an archive of the folder keys/ instead:\n  \
+             tar -xzf all-keys.tar.gz -C {at} --skip-old-files && {change}"
+        )
+    };
     format!(
-        "The backup lacks {missing}.\n\
-         So this folder cannot start by itself: the servers' keys never left their hosts.\n\
-         Stop the old cluster. Then restore with new keys, with the file of `cluster \
-         save-keys`:\n  \
-         {change} --keys {keys}\n\
-         If you have saved an archive of the folder keys/ instead:\n  \
-         tar -xzf all-keys.tar.gz -C {at} --skip-old-files && {change}\n\
+        "This folder lacks {missing}.\n\
+         So it cannot start by itself: the servers' keys never left their hosts.\n\
+         Stop the old cluster. Then restore with new keys{ways}\n\
          For other machines add --machines, and for machines without difato add --package."
     )
 }

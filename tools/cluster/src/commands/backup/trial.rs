@@ -5,6 +5,7 @@ use std::fs;
 use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::state::archive::{Archive, GuestKind};
+use cluster_folder::state::loaded::StateFacts;
 use guard::sandbox::machine_memory;
 use guest_replica::sizing;
 use shared_registers::cluster::Paths;
@@ -18,9 +19,9 @@ const LOAD_FACTOR: u64 = 4;
 /// The largest state that is loaded however little memory is available.
 const MAX_ALWAYS_LOADED: u64 = 256 << 20;
 
-/// Returns whether the state was loaded. A backup that fails here stays, because it may be the last
-/// copy of the data, and `--keys` or `--before` may restore it (U10).
-pub(super) fn run(archive: &mut Archive, folder: &Folder) -> Result<bool> {
+/// Returns `None` if the state is too large to load. A backup that fails here stays, because it may
+/// be the last copy of the data, and `--keys` or `--before` may restore it (U10).
+pub(super) fn run(archive: &mut Archive, folder: &Folder) -> Result<Option<StateFacts>> {
     let bytes = archive.snapshot.parts().iter().map(|part| part.entry().size).sum();
     let is_vm = matches!(archive.header.guests, GuestKind::Vm);
     // A guest may be down, or be replaced meanwhile, and then needs all of its memory anew.
@@ -35,18 +36,18 @@ pub(super) fn run(archive: &mut Archive, folder: &Folder) -> Result<bool> {
 }
 
 /// Each part of the state was compared with its digest when it was read from a disk or a host.
-fn try_out(archive: &mut Archive, paths: &Paths, fits: bool) -> Result<bool> {
+fn try_out(archive: &mut Archive, paths: &Paths, fits: bool) -> Result<Option<StateFacts>> {
     archive.check_files()?;
     archive.config.check_marks(paths)?;
     if fits {
-        return Ok(archive.use_up()?.is_loaded);
+        return archive.use_up().map(Some);
     }
     archive.check_whole()?;
     output::eprint(
         "the state is whole, but too large to load here as a test; check the backup with --check \
          on a machine that has the memory",
     );
-    Ok(false)
+    Ok(None)
 }
 
 /// `reserved` is the memory for the servers on this machine.
@@ -92,7 +93,7 @@ mod tests {
             key_contents: Vec::new(),
             snapshot: Snapshot::of_chunks(3, 1, [b"nonsense".to_vec()]),
         };
-        assert!(!try_out(&mut archive, &paths, false).unwrap());
+        assert!(try_out(&mut archive, &paths, false).unwrap().is_none());
         archive.header.clients = Some("cut =".to_owned());
         assert!(try_out(&mut archive, &paths, false).unwrap_err().to_string().contains("damaged"));
         archive.header.clients = None;

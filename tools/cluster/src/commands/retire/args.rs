@@ -16,6 +16,9 @@ pub struct RetireArgs {
     /// The id of the server to retire.
     #[arg(long)]
     pub(crate) id: u16,
+    /// Do not ask for confirmation. Without a terminal, the command needs this flag.
+    #[arg(long)]
+    pub(crate) yes: bool,
     /// Print the result as a JSON object.
     #[arg(long)]
     pub(crate) json: bool,
