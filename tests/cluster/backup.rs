@@ -5,13 +5,14 @@ mod crashing_calls;
 mod outvoted;
 
 use std::fs::{self, File};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use cluster_folder::state::archive::Archive;
 use protocol::application::KeyValue;
 use serde_json::Value;
 use shared_registers::ids::ServerId;
+use shared_registers::layout::read;
 use testing::processes::clients::{Caller, Traffic, heard};
 use testing::processes::command::{CommandLine, CommandOutput};
 use testing::processes::permit::Permit;
@@ -239,6 +240,21 @@ fn a_sandboxed_cluster_is_restored_as_processes_of_its_application() {
     let running = up(&folder);
     assert_eq!(Caller::new(&folder, 0).invoke(KeyValue::get(&[0])).bytes[1..], [0; 15_000]);
     interrupt(running);
+}
+
+#[test]
+fn t2_a_backup_ignores_the_tags_of_a_file_that_release_0_2_has_used() {
+    let mut cluster = Builder::new(DIFATO).f(0).start();
+    Caller::new(&cluster.folder, 0).invoke("one");
+    cluster.kill_all();
+    let (folder, paths) = (&cluster.folder, cluster.folder.paths());
+    // With another key, no record has its tag.
+    fs::write(paths.tags(ServerId(0)), [0; 32 + 8]).unwrap();
+    let never = path(&folder.beside().join("never")).to_owned();
+    assert_refused(&folder.command("backup", &[&never]), 1, "holds a damaged record");
+    let file = File::options().write(true).open(paths.read_file(ServerId(0))).unwrap();
+    file.write_all_at(&[0; 8], 8 * read::CHECKS_KEPT as u64).unwrap();
+    assert_eq!(back_up(folder, "backup").1, 1);
 }
 
 fn check_refusals(folder: &Folder, file: &str) {

@@ -149,6 +149,11 @@ impl LocalHost {
     /// Fails if a record after the `cut` of a snapshot does not fit its tag (T2). Without a
     /// snapshot, that covers all records.
     pub(super) fn check_tags(&self, cut: Option<&[u64]>) -> Result<()> {
+        // Release 0.2 writes no tags, and leaves this copy behind. The host agent too ignores the
+        // tags of a file that this release has used last.
+        if self.word(read::CHECKS_KEPT) < self.word(read::SAYS_SYNCED).max(1) {
+            return Ok(());
+        }
         let geometry = self.streams.geometry();
         let Some(tags) = tags::load(&self.paths, geometry)? else { return Ok(()) };
         for writer in ServerId::all(geometry.n) {
