@@ -1,6 +1,8 @@
-//! The rules of levels 4 and 5, with their canaries.
+//! The rules of levels 4 to 6, with their canaries.
 
+mod changes;
 mod filters;
+mod floors;
 mod long_batches;
 mod moves;
 mod scrubbing;
@@ -49,10 +51,64 @@ impl Server {
     }
 
     fn execute(&mut self, client: u32, payload: &[u8]) -> Reply {
+        Reply::decode_with_limits(&self.execute_raw(client, payload)).unwrap().0
+    }
+
+    fn execute_raw(&mut self, client: u32, payload: &[u8]) -> Vec<u8> {
         self.order += 1;
         let id = OrderId { client: ClientId(client), session: 1, count: self.order };
         let message = Delivered { order: OrderNumber(self.order), id, time: Micros(0), payload };
-        Reply::decode_with_limits(&self.service.execute(&message)).unwrap().0
+        self.service.execute(&message)
+    }
+
+    /// The server restarts afterwards, so the snapshot must hold all that the request has noted.
+    fn send(&mut self, client: u32, request: LargeRequest) -> Result<Answer, Error> {
+        let answer = self.execute(client, &request.encode()).answer;
+        self.restart();
+        answer
+    }
+
+    fn in_named(&mut self, space: &str, request: SpaceRequest) -> Reply {
+        self.execute(0, &Request::Space(space.into(), request).encode())
+    }
+
+    fn create(&mut self, space: &str, users: Who) {
+        self.in_named(space, SpaceRequest::Create(SpaceOptions::open_to(users))).answer.unwrap();
+    }
+
+    fn show(&mut self, space: &str) -> SpaceInfo {
+        let Ok(Answer::Space(info)) = self.in_named(space, SpaceRequest::Show).answer else {
+            panic!()
+        };
+        info
+    }
+
+    /// Imports no entries, and this revision.
+    fn import(&mut self, space: &str, revision: Revision) {
+        let step = ImportStep::Begin { oldest: 0 };
+        self.send(0, LargeRequest::Import { space: space.into(), run: 1, index: 0, step }).unwrap();
+        self.finish_import(space, revision);
+    }
+
+    fn finish_import(&mut self, space: &str, revision: Revision) {
+        let step = ImportStep::Finish { revision, leases: Vec::new() };
+        self.send(0, LargeRequest::Import { space: space.into(), run: 1, index: 1, step }).unwrap();
+    }
+
+    fn move_step(&mut self, space: &str, id: u64, step: MoveStep) {
+        let request = LargeRequest::Move { space: space.into(), id, step };
+        let (_, latest) = Reply::decode_with_move(&self.execute_raw(0, &request.encode())).unwrap();
+        assert_eq!(latest.id, id);
+    }
+
+    /// Begins the move that follows `after`, and closes the space. Returns the move's id.
+    fn begin_take_over(&mut self, space: &str, after: Option<u64>) -> u64 {
+        let id = after.map_or(1, |latest| latest + 1);
+        let (direction, if_undone) = (MoveDirection::Inward, self.show(space).options);
+        let members = BTreeSet::new();
+        self.move_step(space, id, MoveStep::Begin { after, direction, members, if_undone });
+        self.move_step(space, id, MoveStep::Change(SpaceOptions::open_to(Who::NOBODY)));
+        id
     }
 
     fn ask(&mut self, request: SpaceRequest) -> Reply {
@@ -301,6 +357,7 @@ fn u11_a_server_confirms_only_the_levels_that_it_has_reached() {
     assert_eq!(confirmed(&Server { service: Service::default(), order: 0 }), [0; 0]);
     assert_eq!(confirmed(&Server::at_level(4)), [4]);
     assert_eq!(confirmed(&Server::at_level(5)), [4, 5]);
+    assert_eq!(confirmed(&Server::at_level(6)), [4, 5, 6]);
 }
 
 #[test]

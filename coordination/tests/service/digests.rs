@@ -15,8 +15,16 @@ use crate::support::*;
 const RECORDED: &str = include_str!("digests.txt");
 const SIZES: Sizes =
     Sizes { segment_bytes: 256, history_changes: 24, page_bytes: 100, reply_bytes: 400 };
-const ROWS: [Row; 7] =
-    [Row::Small, Row::Large, Row::Level1, Row::Level2, Row::Level3, Row::Level4, Row::Level5];
+const ROWS: [Row; 8] = [
+    Row::Small,
+    Row::Large,
+    Row::Level1,
+    Row::Level2,
+    Row::Level3,
+    Row::Level4,
+    Row::Level5,
+    Row::Level6,
+];
 
 /// What the seeded requests must reach, in a row and in all later ones.
 const OUTCOMES: [(Row, &str); 5] = [
@@ -48,7 +56,9 @@ fn seeded_requests_give_the_recorded_bytes_in_every_row_and_across_every_switch(
     let mut lines = Vec::new();
     let mut reached = BTreeSet::new();
     // The bits of a seed choose the rows that follow the first.
-    for seed in (0..8).chain([8, 9, 10, 12, 16, 18, 20, 24, 32, 33, 34, 36, 40, 48]) {
+    for seed in
+        (0..8).chain([8, 9, 10, 12, 16, 18, 20, 24, 32, 33, 34, 36, 40, 48, 64, 65, 66, 68, 80, 96])
+    {
         let mut recorder = Recorder::new(Service::with_sizes(SIZES), seed);
         for (index, row) in ROWS.into_iter().enumerate() {
             if index == 0 || seed & (1 << (index - 1)) != 0 {
@@ -82,6 +92,7 @@ fn requests_at_the_real_limits_give_the_recorded_bytes_from_every_first_state() 
         at_level(3),
         at_level(4),
         at_level(5),
+        at_level(6),
     ];
     let lines = first_states.map(|service| {
         let mut recorder = Recorder::new(service, 0);
@@ -169,4 +180,39 @@ fn moves_give_the_recorded_bytes() {
         format!("moves {:?} {}", recorder.row(), recorder.digests())
     });
     assert_recorded("moves", &lines);
+}
+
+#[test]
+fn changes_admissions_and_deletions_give_the_recorded_bytes() {
+    let lines = [5, 6].map(|level| {
+        let mut recorder = Recorder::new(Service::at_level(level, DEFAULT_CAPACITY).unwrap(), 0);
+        let space = || ETCD_SPACE.to_owned();
+        let admit = |client| LargeRequest::Admit { space: space(), client, if_unchanged: true };
+        let mut change = SpaceChange::admitting(3);
+        (change.bytes, change.compaction) = (Some(1 << 20), Some(Compaction::Revisions(5)));
+        let run = |batch| to(ETCD_SPACE, SpaceRequest::Batch(batch)).encode();
+        let numbered = run(then(Put { numbered: true, ..put("job", "") }));
+        for payload in [
+            admit(1).encode(),
+            LargeRequest::Change(space(), change).encode(),
+            admit(2).encode(),
+            LargeRequest::Configure { creators: Some(Who::All), max_entry_bytes: None }.encode(),
+            run(all([put_for("secret", &[2], true), put_for("listed", &[2], false)])),
+            run(then(put_for("secret", &[], true))),
+            run(then(put("secret", ""))),
+            run(then(put("listed", ""))),
+            numbered.clone(),
+            LargeRequest::DeleteIfEmpty(space()).encode(),
+            run(then(Delete::new(Range::ALL))),
+            LargeRequest::DeleteIfEmpty(space()).encode(),
+            to(ETCD_SPACE, SpaceRequest::Create(open())).encode(),
+            numbered.clone(),
+        ] {
+            recorder.send(0, &payload);
+        }
+        recorder.service.on_cluster_restored(protocol::application::Micros(5000));
+        recorder.send(0, &numbered);
+        format!("changes {:?} {}", recorder.row(), recorder.digests())
+    });
+    assert_recorded("changes", &lines);
 }

@@ -70,13 +70,28 @@ pub(crate) struct Model {
 
 impl Model {
     pub(crate) fn new() -> Model {
-        let (entries, held, leases, changes, oldest, last_number) = Default::default();
+        let (entries, held, leases, changes, oldest, last_number, guards_overwrites) =
+            Default::default();
         let options = open();
-        let space =
-            Space { options, entries, held, leases, revision: 1, oldest, last_number, changes };
+        let space = Space {
+            options,
+            entries,
+            held,
+            leases,
+            revision: 1,
+            oldest,
+            last_number,
+            guards_overwrites,
+            changes,
+        };
         let (events, open, order, clock_ms, news, returned) = Default::default();
         let (past, history_changes) = (vec![Vec::new(); 2], SMALL.history_changes);
         Model { space, past, events, open, order, clock_ms, news, returned, history_changes }
+    }
+
+    pub(crate) fn raise_level(&mut self, level: u32) {
+        self.history_changes = usize::MAX;
+        self.space.guards_overwrites = level >= level::SAFE_DEFAULTS_LEVEL;
     }
 
     pub(crate) fn check(&mut self, client: u32, request: Request, reply: &Reply) {

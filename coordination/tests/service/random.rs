@@ -44,7 +44,15 @@ impl Twins {
         let (ms, count) = (dice.below(50), dice.below(9));
         let compaction =
             [Compaction::Manual, Compaction::Periodic { ms }, Compaction::Revisions(count)];
-        match dice.below(4) {
+        match dice.below(6) {
+            4 => LargeRequest::Admit { space, client: dice.client(), if_unchanged: dice.one_in(2) },
+            5 => {
+                let mut change = SpaceChange::default();
+                change.take = RightChange::Set(Who::only(dice.list(5, Dice::client)));
+                change.compaction = dice.one_in(2).then(|| dice.pick(&compaction));
+                change.drop_oldest = dice.pick(&[None, Some(false), Some(true)]);
+                LargeRequest::Change(space, change)
+            }
             0 if self.seed % 8 > 5 => LargeRequest::Level { level: level::LEVEL, capacity: 0 },
             0 if self.seed % 8 > 3 => LargeRequest::Level { level: 1, capacity: 0 },
             0 | 1 => LargeRequest::Raise,
@@ -111,10 +119,11 @@ fn the_service_and_its_twin_answer_as_the_model_does() {
         let (mut twins, mut model) = (Twins::new(seed, sizes), Model::new());
         for step in 0..STEPS {
             if seed % 2 == 1 && step == STEPS / 5 {
-                model.history_changes = usize::MAX;
+                let level = [0, 1, level::LEVEL][(seed / 2 % 3) as usize];
+                model.raise_level(level);
                 for server in [&mut twins.steady, &mut twins.restored] {
                     server.service.raise_limits();
-                    server.service.raise_level((seed / 2 % 2) as u32, DEFAULT_CAPACITY).unwrap();
+                    server.service.raise_level(level, DEFAULT_CAPACITY).unwrap();
                     server.execute(0, &limits(Some(1 << 30), Compaction::Manual).encode());
                     server.order -= 1;
                 }

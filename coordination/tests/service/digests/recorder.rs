@@ -22,6 +22,7 @@ pub(super) enum Row {
     Level3,
     Level4,
     Level5,
+    Level6,
 }
 
 pub(super) struct Recorder {
@@ -75,6 +76,7 @@ impl Recorder {
             3 => Row::Level3,
             4 => Row::Level4,
             5 => Row::Level5,
+            6 => Row::Level6,
             level => panic!("level {level} has no row"),
         }
     }
@@ -88,6 +90,7 @@ impl Recorder {
             Row::Level3 => LargeRequest::Level { level: 3, capacity: 1 << 20 },
             Row::Level4 => LargeRequest::Level { level: 4, capacity: 1 << 20 },
             Row::Level5 => LargeRequest::Level { level: 5, capacity: 1 << 20 },
+            Row::Level6 => LargeRequest::Level { level: 6, capacity: 1 << 20 },
         };
         self.send(0, &request.encode()).answer.unwrap();
     }

@@ -18,6 +18,8 @@ pub(super) struct Space {
     pub(super) revision: Revision,
     pub(super) oldest: Revision,
     pub(super) last_number: i64,
+    /// U23, from level 6 on.
+    pub(super) guards_overwrites: bool,
     /// The changes of the next revision.
     pub(super) changes: Vec<Event>,
 }
@@ -185,6 +187,12 @@ impl Space {
         };
         let replaces = self.held.get(&key).is_none_or(|(_, held)| self.takes(client, held.owner));
         require(allowed && replaces, "Denied")?;
+        if let (true, Some(old), Some(new)) = (self.guards_overwrites, &old, &put.content) {
+            require(new.secret || !old.secret, "Denied")?;
+            require(new.readers.is_some() || old.readers.is_none(), "Denied")?;
+            let has_others = old.readers.iter().flatten().any(|reader| *reader != client);
+            require(!(has_others && new.secret && new.readers == Some(Vec::new())), "Denied")?;
+        }
         let lease = match put.lease {
             LeaseChange::Clear => None,
             LeaseChange::Keep => old.as_ref().ok_or("NotFound")?.lease,

@@ -57,7 +57,7 @@ fn main() -> io::Result<()> {
     write("handshake", [0, 1, 252, 253].map(|first| [&[first][..], &[0; 200]].concat()).into())?;
     write(
         "coordination",
-        [coordination_steps(), encrypted_steps(), vec![filter_steps()]].concat(),
+        [coordination_steps(), encrypted_steps(), vec![filter_steps(), change_steps()]].concat(),
     )?;
     // No change, small ones, and ones that need a branch. Damage follows each.
     write("etcd_snapshot", [(0, 0), (5, 9), (12, 200)].map(etcd_file).into())?;
@@ -293,6 +293,33 @@ fn filter_steps() -> Vec<u8> {
         run(get.filtered(&filter).into())
     });
     [puts.concat(), reads.concat()].concat()
+}
+
+/// One with the requests of level 6, in which a space is deleted and created again.
+fn change_steps() -> Vec<u8> {
+    use coordination::{
+        Batch, Content, Delete, LargeRequest, Operation, Put, Range, Request, SpaceChange,
+        SpaceOptions, SpaceRequest, Who, key,
+    };
+    let step = |bytes: Vec<u8>| [vec![28 << 3 | 4, bytes.len() as u8], bytes].concat();
+    let ask = |request| step(Request::Space("s".into(), request).encode());
+    let run = |op: Operation| ask(SpaceRequest::Batch(Batch::default().then(op)));
+    let create = ask(SpaceRequest::Create(SpaceOptions::open_to(Who::only([0]))));
+    let content = Some(Content { value: "v".into(), readers: Some(vec![1]), secret: true });
+    let delete = step(LargeRequest::DeleteIfEmpty("s".into()).encode());
+    let steps = [
+        create.clone(),
+        step(LargeRequest::Admit { space: "s".into(), client: 1, if_unchanged: true }.encode()),
+        step(LargeRequest::Change("s".into(), SpaceChange::admitting(2)).encode()),
+        step(LargeRequest::Configure { creators: Some(Who::All), max_entry_bytes: None }.encode()),
+        run(Put { content, ..Put::new(key!["k"], "") }.into()),
+        run(Put::new(key!["k"], "").into()),
+        delete.clone(),
+        run(Delete::new(Range::ALL).into()),
+        delete,
+        create,
+    ];
+    steps.concat()
 }
 
 /// More of them, in an encrypted space: a policy, a conversion, and answers for a client to open.

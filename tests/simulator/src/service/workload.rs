@@ -2,15 +2,15 @@
 //! [`Command`]s come out.
 //!
 //! Clients contend for two locks, add and take the tuples of one queue, raise a counter by
-//! compare-and-swap, read and watch. Every waiting batch writes its ticket into an entry, so the
-//! changes of the space tell the checkers who was served when.
+//! compare-and-swap, overwrite a password, read and watch. Every waiting batch writes its ticket
+//! into an entry, so the changes of the space tell the checkers who was served when.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use coordination::session::{Handle, Input, Output, Stop};
 use coordination::{
-    Answer, Batch, Compare, DEFAULT_SPACE, Delete, Entry, Get, Key, LeaseId, Outcome, Position,
-    Put, Range, Reply, Revision, Subject, Test, Ticket, key, pattern,
+    Answer, Batch, Compare, Content, DEFAULT_SPACE, Delete, Entry, Get, Key, LeaseId, Outcome,
+    Position, Put, Range, Reply, Revision, Subject, Test, Ticket, key, pattern,
 };
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -42,6 +42,11 @@ pub(crate) fn taker() -> Key {
 
 pub(crate) fn counter() -> Key {
     key!["counter"]
+}
+
+/// The entry that clients write as a secret at times, and at times forget to.
+pub(crate) fn password() -> Key {
+    key!["password"]
 }
 
 /// The value of the counter.
@@ -175,7 +180,8 @@ impl Workload {
                 self.run(Batch::default().then(put));
             }
             22..25 => self.run(Batch::default().then(Get::new(counter()))),
-            25..27 => self.run(Batch::default().then(Get::new(Range::ALL))),
+            25 => self.run(Batch::default().then(Get::new(Range::ALL))),
+            26 => self.change_password(),
             27..31 => {
                 let chosen = self.jobs.keys().nth(self.rng.random_range(0..MAX_JOBS));
                 if let Some(&id) = chosen {
@@ -186,6 +192,14 @@ impl Workload {
             31 => self.end_lease(),
             _ => {}
         }
+    }
+
+    fn change_password(&mut self) {
+        if self.rng.random_ratio(1, 5) {
+            return self.run(Batch::default().then(Delete::new(password())));
+        }
+        let content = Content { value: "word".into(), readers: None, secret: self.rng.random() };
+        self.run(Batch::default().then(Put { content: Some(content), ..Put::new(password(), "") }));
     }
 
     fn create_lease(&mut self) {

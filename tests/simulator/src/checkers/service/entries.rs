@@ -1,4 +1,4 @@
-//! Checks what the workload builds from entries: locks, a queue and a counter.
+//! Checks what the workload builds from entries: locks, a queue, a counter and a secret.
 
 use std::collections::BTreeMap;
 
@@ -109,6 +109,19 @@ pub(super) fn check_counter(truth: &Truth, _: &Beliefs) -> Result<(), String> {
     for ((order, change), count) in swaps.zip(1..) {
         if change.new.as_ref().and_then(count_in) != Some(count) {
             return Err(format!("swap {count}, at order number {order}, wrote {:?}", change.new));
+        }
+    }
+    Ok(())
+}
+
+/// U23: only a deletion ends an entry's being a secret.
+pub(super) fn check_secrets(truth: &Truth, _: &Beliefs) -> Result<(), String> {
+    for (order, change) in truth.changes.iter().filter(|_| truth.guards_overwrites) {
+        if let (Some(old), Some(new)) = (&change.old, &change.new)
+            && old.secret
+            && !new.secret
+        {
+            return Err(format!("{} became plain at order number {order}", change.key));
         }
     }
     Ok(())

@@ -7,7 +7,7 @@
 //! | module | requirement |
 //! |---|---|
 //! | `leases` | the clock is never ahead; no lease ends while trusted; grants need a lease |
-//! | `entries` | one holder per lock; no tuple is taken twice or lost; no update is lost |
+//! | `entries` | one holder per lock; no tuple is taken twice or lost; no update or secret is lost |
 //! | `news` | watches are complete; believed news is true; true news arrives promptly |
 //!
 //! With durability `process`, a power failure can undo executed requests, and with them locks and
@@ -33,13 +33,14 @@ const NEVER: shared_registers::ids::Micros = shared_registers::ids::Micros(u64::
 
 type Comparison = fn(&Truth, &Beliefs) -> Result<(), String>;
 
-const ALL: [(&str, Comparison); 10] = [
+const ALL: [(&str, Comparison); 11] = [
     ("leases", leases::check_trust),
     ("lease clock", leases::check_clock),
     ("grants", leases::check_grants),
     ("locks", entries::check_locks),
     ("queue", entries::check_queue),
     ("compare-and-swap", entries::check_counter),
+    ("secrets", entries::check_secrets),
     ("watches", news::check_watches),
     ("believed news", news::check_believed),
     ("prompt news", news::check_announced),

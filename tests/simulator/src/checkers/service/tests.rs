@@ -89,6 +89,17 @@ fn broken_leases_locks_and_queues_are_rejected() {
     ]);
 }
 
+#[test]
+fn u23_a_secret_that_becomes_plain_is_rejected() {
+    let (mut truth, beliefs) = calm_truth();
+    truth.guards_overwrites = true;
+    truth.changes.retain(|(_, change)| change.key == counter());
+    assert_eq!(entries::check_secrets(&truth, &beliefs), Ok(()));
+    let overwritten = truth.changes.iter_mut().filter_map(|(_, change)| change.old.as_mut());
+    overwritten.for_each(|old| old.secret = true);
+    assert!(entries::check_secrets(&truth, &beliefs).unwrap_err().contains("became plain"));
+}
+
 /// The liar copies every wait twice, so it also uses tickets again.
 #[test]
 fn a_liars_copies_of_waits_are_held_to_the_same_rules_as_the_originals() {

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordination::level::SAFE_DEFAULTS_LEVEL;
 use coordination::{
     Answer, DEFAULT_SPACE, Event as Change, Key, LeaseId, Position, QueryReply, Range, Reply,
     Request, Revision, Service, SpaceRequest, Ticket,
@@ -72,6 +73,8 @@ pub(super) struct Truth {
     /// The end of the run, or the execution of the first request that was undone.
     pub(super) end: Micros,
     pub(super) undone: bool,
+    /// Whether the service is at a level that has U23.
+    pub(super) guards_overwrites: bool,
     /// When the simulator stopped all guests to end the run. Only the hosts work after that.
     pub(super) guests_stopped: Micros,
     pub(super) order: BTreeMap<OrderNumber, Ordered>,
@@ -101,6 +104,7 @@ impl Truth {
         let guests_stopped = stop.map_or(end, |(at, _)| *at);
         let mut truth = Truth { end, undone: undone.is_some(), guests_stopped, ..Truth::default() };
         let (mut service, mut replies) = (first_state(&facts.cluster), BTreeMap::new());
+        truth.guards_overwrites = service.level_info().level >= SAFE_DEFAULTS_LEVEL;
         let mut recipients = BTreeSet::from_iter((0..facts.lying.len() as u32).map(ClientId));
         let mut is_past_end = false;
         let mut lease_clock = 0;
