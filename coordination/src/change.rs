@@ -51,7 +51,7 @@ pub struct SpaceChange {
     pub administer: RightChange,
     /// See [`SpaceOptions::owner_only`].
     pub owner_only: Option<bool>,
-    /// See [`SpaceOptions::bytes`].
+    /// See [`SpaceOptions::bytes`]. A share that covers the whole space grows with it.
     pub bytes: Option<u64>,
     /// See [`SpaceOptions::per_client`]. `Some(None)` returns to the default.
     pub per_client: Option<Option<u64>>,
@@ -89,14 +89,17 @@ impl SpaceChange {
     ///
     /// [`Mistake::RemovedFromAll`].
     pub fn applied_to(&self, present: &SpaceOptions) -> Result<SpaceOptions, Error> {
+        let bytes = self.bytes.unwrap_or(present.bytes);
+        // A share that covers the whole space means that one client may fill it, at any size.
+        let grown = |share: u64| if share >= present.bytes { share.max(bytes) } else { share };
         Ok(SpaceOptions {
             read: self.read.applied_to(&present.read)?,
             add: self.add.applied_to(&present.add)?,
             take: self.take.applied_to(&present.take)?,
             administer: self.administer.applied_to(&present.administer)?,
             owner_only: self.owner_only.unwrap_or(present.owner_only),
-            bytes: self.bytes.unwrap_or(present.bytes),
-            per_client: self.per_client.unwrap_or(present.per_client),
+            bytes,
+            per_client: self.per_client.unwrap_or(present.per_client.map(grown)),
             drop_oldest: self.drop_oldest.unwrap_or(present.drop_oldest),
         })
     }

@@ -143,6 +143,19 @@ fn u24_changes_of_different_fields_do_not_undo_each_other() {
 }
 
 #[test]
+fn u24_only_a_share_of_the_whole_space_grows_with_it() {
+    let mut server = Server::at_level(6);
+    for (share, expected) in [(None, None), (Some(999), Some(999)), (Some(1000), Some(5000))] {
+        let small =
+            SpaceChange { bytes: Some(1000), per_client: Some(share), ..Default::default() };
+        for change in [small, SpaceChange { bytes: Some(5000), ..Default::default() }] {
+            server.change(DEFAULT_SPACE, change).unwrap();
+        }
+        assert_eq!(server.show(DEFAULT_SPACE).options.per_client, expected);
+    }
+}
+
+#[test]
 fn u24_a_change_that_is_refused_changes_nothing() {
     catches(&[ChangesInPart], || {
         let mut server = Server::at_level(6);
