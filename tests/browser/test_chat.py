@@ -208,6 +208,18 @@ class Page(ChatTest, BrowserTest):
         until("the message is saved", lambda: not self.text("#unsaved li"))
         self.assertFalse(self.browser.execute_script(warns))
 
+    def test_a_full_chat_says_so_and_sends_the_message_after_a_trim(self) -> None:
+        self.ana_says("a" * 3000, "last")
+        sizes = ["--bytes", "2KiB", "--per-client", "2KiB"]
+        self.difato("space", "change", "chat-log", "--dir", self.dir, "--client", "0", *sizes)
+        self.browser.get(self.start(*self.chat, *WITH_PAGE).url())
+        self.wait_for_text("#messages", "last")
+        self.find("#text").send_keys("no room", Keys.ENTER)
+        self.wait_for_text("#trouble", "the chat is full")
+        self.wait_for_text("#waiting", "no room")
+        self.difato(*self.chat, "trim", "incident", "--keep", "1")
+        self.wait_for_text(".own", "no room")
+
     def test_the_terminal_that_serves_the_page_leaves_its_line_alone(self) -> None:
         self.ana_says("read")
         self.difato(*self.chat, "--client", "1")

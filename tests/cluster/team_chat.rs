@@ -1,6 +1,7 @@
 //! Tests `difato chat` as scripts use it. `tests/browser/test_chat.py` has terminal and page.
 
 mod forgery;
+mod trimming;
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -22,12 +23,12 @@ fn builder() -> Builder {
     Builder::new(DIFATO).application("coordination").clients(21)
 }
 
-fn chat(cluster: &Cluster, args: &str) -> CommandLine {
+pub(crate) fn chat(cluster: &Cluster, args: &str) -> CommandLine {
     let command = CommandLine::new(DIFATO, ["chat", "--json", "--dir", path(&cluster.folder.dir)]);
     command.args(args.split_whitespace())
 }
 
-fn script(cluster: &Cluster, client: usize, input: &str) -> CommandOutput {
+pub(crate) fn script(cluster: &Cluster, client: usize, input: &str) -> CommandOutput {
     chat(cluster, &format!("--client {client}")).stdin(input.as_bytes()).run()
 }
 
@@ -39,7 +40,7 @@ fn said(output: &str, kind: &str) -> Vec<String> {
     messages.map(|it| format!("{}: {}", text(&it["name"]), text(&it["text"]))).collect()
 }
 
-fn export(cluster: &Cluster, args: &str) -> Vec<String> {
+pub(crate) fn export(cluster: &Cluster, args: &str) -> Vec<String> {
     said(&chat(cluster, &format!("export {args}")).run().done(), "message")
 }
 

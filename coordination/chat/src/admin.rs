@@ -8,25 +8,27 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use coordination_client::admin::{SpaceOptions, Who};
-use coordination_client::batch::{Get, Operation};
+use coordination_client::admin::{RightChange, SpaceChange, SpaceOptions, Who};
+use coordination_client::batch::{Delete, Get, Operation, Outcome};
+use coordination_client::calls::LeaseInfo;
+use coordination_client::failure::Action;
 use coordination_client::limits::MAX_OPERATIONS;
 use coordination_client::{
-    Batch, Coordination, Error, Field, Put, Range, Refusal, SecretValue, Space, key, secret,
+    Batch, Coordination, Error, Put, Range, Refusal, SecretValue, Space, key, secret,
 };
 use futures_util::future::join_all;
 use shared_registers::cluster::Paths;
 
 use crate::directory::{Cluster, Gate, Person, Topic, put};
-use crate::limits::{CLUSTERS, MOVED_BYTES, PEOPLE};
+use crate::limits::{CLUSTERS, MOVED_BYTES, OBSTACLES, PEOPLE};
 use crate::message::random;
 use crate::service::{DIRECTORY, LOG, MOVED, Service, cluster_id};
 use crate::{locked, log, text};
 
-/// A gate has a lease, so that it is never dropped and only client 0 can end it.
+/// A gate has a lease, so that only client 0 can end it, and a log with `drop_oldest` keeps it.
 const GATE_LEASE: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// Sets up the chat. In an existing one, it invites the people.
+/// Sets up the chat. In an existing one, it invites the people, and stops the dropping of messages.
 pub(crate) async fn init(service: &Service, people: &[(String, u32)]) -> Result<()> {
     check_people(service, people)?;
     let spaces = service.home.coordination().spaces().await?;
@@ -41,11 +43,22 @@ pub(crate) async fn init(service: &Service, people: &[(String, u32)]) -> Result<
         let name = folder_name(&service.dir).unwrap_or_else(|_| "first".to_owned());
         register(service, 0, name, &service.dir).await?;
     }
-    invite(service, people).await
+    name_people(service, people).await?;
+    on_each_cluster(service, async |cluster| {
+        adopt_log_rules(&service.space(cluster, LOG)?).await?;
+        update_cluster(service, cluster).await
+    })
+    .await
+}
+
+/// Lets people read the whole log, and write.
+pub(crate) async fn invite(service: &Service, people: &[(String, u32)]) -> Result<()> {
+    name_people(service, people).await?;
+    update_clusters(service).await
 }
 
 /// Names people, and gives them every version of the chat's key.
-pub(crate) async fn invite(service: &Service, people: &[(String, u32)]) -> Result<()> {
+async fn name_people(service: &Service, people: &[(String, u32)]) -> Result<()> {
     service.load().await?;
     check_people(service, people)?;
     for (number, cluster) in service.look(|all| all.clusters.clone()) {
@@ -66,8 +79,7 @@ pub(crate) async fn invite(service: &Service, people: &[(String, u32)]) -> Resul
         }
         write(&service.home, puts).await?;
     }
-    service.load().await?;
-    update_clusters(service).await
+    service.load().await
 }
 
 fn check_people(service: &Service, people: &[(String, u32)]) -> Result<()> {
@@ -226,11 +238,12 @@ async fn copy(service: &Service, topic: &str, from: Topic, target: &Space) -> Re
     Ok(copied)
 }
 
-/// Creates a space for client 0 alone, unless it exists.
+/// Creates a space for client 0 alone, unless it exists. It is plain, because the chat encrypts its
+/// messages itself, and a member would otherwise need a key file for each space.
 async fn create(space: &Space) -> Result<()> {
     let operator_only = SpaceOptions::open_to(Who::only([0]));
     let options = match space.name() {
-        LOG => SpaceOptions { take: Who::NOBODY, drop_oldest: true, ..operator_only },
+        LOG => operator_only,
         MOVED => {
             SpaceOptions { bytes: MOVED_BYTES, per_client: Some(MOVED_BYTES), ..operator_only }
         }
@@ -241,18 +254,37 @@ async fn create(space: &Space) -> Result<()> {
         created => return Ok(created.map(drop)?),
     }
     let found = space.info().await?.options;
+    // In a log from release 0.7.0, nobody may take.
+    let is_older_log = space.name() == LOG && found.take == Who::NOBODY;
     ensure!(
-        found.take == options.take && found.administer == Who::only([0]),
+        (found.take == options.take || is_older_log) && found.administer == Who::only([0]),
         "the space {} exists with other rights than a chat needs; use another cluster",
         space.name()
     );
+    if space.name() == LOG { adopt_log_rules(space).await } else { Ok(()) }
+}
+
+/// Makes a full log refuse new messages, and lets client 0 delete old ones. A log from release
+/// 0.7.0 drops its oldest messages instead, so that one person's pastes can erase another's words.
+async fn adopt_log_rules(log: &Space) -> Result<()> {
+    let mut change = SpaceChange::default();
+    change.drop_oldest = Some(false);
+    change.take = RightChange::Set(Who::only([0]));
+    log.change(change).await?;
     Ok(())
 }
 
-/// A cluster that is down does not hold up the others.
 async fn update_clusters(service: &Service) -> Result<()> {
+    on_each_cluster(service, async |cluster| update_cluster(service, cluster).await).await
+}
+
+/// A cluster that is down does not hold up the others.
+pub(crate) async fn on_each_cluster(
+    service: &Service,
+    work: impl AsyncFn(u32) -> Result<()>,
+) -> Result<()> {
     let clusters = service.look(|all| all.clusters.clone());
-    let results = join_all(clusters.keys().map(|number| update_cluster(service, *number))).await;
+    let results = join_all(clusters.keys().map(|number| work(*number))).await;
     results.into_iter().zip(clusters.values()).try_for_each(|(result, Cluster { name, .. })| {
         result.with_context(|| format!("the cluster {name} lacks the change; repeat the command"))
     })
@@ -267,13 +299,13 @@ async fn update_cluster(service: &Service, cluster: u32) -> Result<()> {
 async fn grant(service: &Service, cluster: u32) -> Result<()> {
     let members = Who::Only(service.look(|all| all.members()));
     for name in [MOVED, LOG, DIRECTORY] {
-        let space = service.space(cluster, name)?;
-        let old = match space.info().await {
-            Err(Error::Refused(Refusal::NoSpace(_))) => continue,
-            info => info?.options,
-        };
-        let add = if name == MOVED { Who::only([0]) } else { members.clone() };
-        space.set_options(SpaceOptions { read: members.clone(), add, ..old }).await?;
+        let mut change = SpaceChange::default();
+        change.read = RightChange::Set(members.clone());
+        change.add = RightChange::Set(if name == MOVED { Who::only([0]) } else { members.clone() });
+        match service.space(cluster, name)?.change(change).await {
+            Err(Error::Refused(Refusal::NoSpace(_))) => {}
+            changed => drop(changed?),
+        }
     }
     Ok(())
 }
@@ -282,11 +314,7 @@ async fn grant(service: &Service, cluster: u32) -> Result<()> {
 async fn replace_gate(service: &Service, cluster: u32) -> Result<()> {
     let log = service.space(cluster, LOG)?;
     let lease = log.grant_lease(None, GATE_LEASE).await?;
-    let written = log.put(key!["gate"], "").numbered().lease(lease.number).await?;
-    let Some(Field::Int(number)) = written.key.fields().last() else {
-        bail!(Error::WrongApplication)
-    };
-    let gate = Gate { number, created: written.revision };
+    let gate = write_gate(&log, &lease).await?;
     let entry = Cluster { gate, ..service.look(|all| all.clusters[&cluster].clone()) };
     write(&service.home, vec![put(key!["cluster", cluster], &entry)?]).await?;
     for old in log.leases().await? {
@@ -295,6 +323,26 @@ async fn replace_gate(service: &Service, cluster: u32) -> Result<()> {
         }
     }
     Ok(())
+}
+
+async fn write_gate(log: &Space, lease: &LeaseInfo) -> Result<Gate> {
+    let put = Put { numbered: true, ..Put::new(key!["gate"], "").leased(lease.number) };
+    let written = match log.batch(Batch::default().then(put.clone())).await {
+        // A full log must not keep client 0 from removing a person. It takes a batch that adds
+        // nothing, so the new gate takes the room of the old one.
+        Err(Error::Refused(Refusal::Full(..))) => {
+            let old_gates = Delete::new(Range::Under(key!["gate"]));
+            let swapped = log.batch(Batch::default().then(old_gates).then(put)).await;
+            swapped.context("the log may be full; `difato chat trim` makes room")?
+        }
+        written => written?,
+    };
+    match written.outcome.outcomes.last() {
+        Some(&Outcome::Put { number: Some(number), .. }) => {
+            Ok(Gate { number, created: written.revision })
+        }
+        _ => bail!(Error::WrongApplication),
+    }
 }
 
 async fn decide(service: &Service, puts: Vec<Put>) -> Result<()> {
@@ -309,6 +357,19 @@ async fn write(space: &Space, puts: Vec<Put>) -> Result<()> {
         let then = some.iter().cloned().map(Operation::Put).collect();
         batch = batch.then(Batch { then, ..Batch::default() });
     }
-    space.batch(batch).await?;
-    Ok(())
+    // A member can add a secret, or an entry with readers, under a key that client 0 will need. The
+    // service lets a plain value replace such an entry only after its deletion.
+    for _ in 0..OBSTACLES {
+        match space.batch(batch.clone()).await {
+            Err(Error::Refused(Refusal::Denied {
+                action: Action::OverwriteSecret(key) | Action::OverwriteReaders(key),
+                ..
+            })) => drop(space.batch(Batch::default().then(Delete::new(key))).await?),
+            written => return Ok(written.map(drop)?),
+        }
+    }
+    bail!(
+        "a member keeps blocking entries in {}; remove that person, and repeat the command",
+        space.name()
+    )
 }

@@ -47,6 +47,8 @@ impl Arguments {
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Set up the chat, as client 0. Repeating it does no harm.
+    ///
+    /// A full chat refuses new messages. This also gives that rule to a chat that drops its oldest.
     Init {
         /// The people and their client ids, such as oncall=3.
         #[arg(value_name = "NAME=CLIENT", value_parser = person)]
@@ -72,6 +74,15 @@ pub(crate) enum Command {
         /// The topic.
         #[arg(value_parser = text::label)]
         topic: String,
+    },
+    /// Delete the old messages of a topic for good, to make room in a full chat.
+    Trim {
+        /// The topic.
+        #[arg(value_parser = text::label)]
+        topic: String,
+        /// How many of its last messages stay. With 0, none does.
+        #[arg(long, value_name = "N")]
+        keep: usize,
     },
     /// Add or list the clusters that serve topics.
     #[command(subcommand)]

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, value_parser};
+use coordination_client::admin::SpaceChange;
 use futures_util::future::{join_all, try_join_all};
 use protocol::percentile::percentile;
 use serde_json::json;
@@ -16,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use crate::commands::{Row, print};
 use crate::feed::{Event, Feed};
 use crate::limits::BATCH;
-use crate::service::Service;
+use crate::service::{LOG, Service};
 use crate::session::Session;
 use crate::{Task, admin};
 
@@ -57,6 +58,10 @@ impl Plan {
         let names = Vec::from_iter((1..self.clients()).map(|id| (format!("p{id}"), id)));
         let owner = Service::connect(dir, Some(0))?;
         admin::init(&owner, &names).await?;
+        // A long measurement writes more than a log holds, and nobody needs these messages.
+        let mut change = SpaceChange::default();
+        change.drop_oldest = Some(true);
+        owner.space(0, LOG)?.change(change).await?;
         let time = Duration::from_millis(self.time_ms);
         for &count in &self.people {
             let mut people = gather(dir, count, |_| format!("delay-{count}")).await?;

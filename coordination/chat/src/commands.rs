@@ -12,7 +12,7 @@ use crate::arguments::{Arguments, ClusterCommand, Command};
 use crate::directory::{Directory, Person};
 use crate::log::Query;
 use crate::service::{LOG, Service};
-use crate::{admin, console, text};
+use crate::{admin, console, text, trimming};
 
 /// One line of a result, as text and as JSON.
 pub(crate) type Row = (String, Value);
@@ -68,6 +68,11 @@ async fn execute(service: &Service, command: &Command, json: bool) -> Result<()>
             let row = (line, json!({"topic": topic, "cluster": cluster, "copied": copied}));
             return print([row], json);
         }
+        Command::Trim { topic, keep } => {
+            let deleted = trimming::trim(service, topic, *keep).await?;
+            let line = format!("{topic} is trimmed; messages deleted: {deleted}");
+            return print([(line, json!({"topic": topic, "deleted": deleted}))], json);
+        }
         Command::Export { topic } => return export(service, topic, json).await,
         Command::People | Command::Topics | Command::Cluster(ClusterCommand::List) => {
             service.load().await?;
@@ -87,14 +92,11 @@ async fn export(service: &Service, topic: &str, json: bool) -> Result<()> {
     let at = service.topic(topic)?;
     let (messages, _) = service.read(topic, at, Query::ALL).await?;
     let log = service.space(at.cluster, LOG)?.info().await?;
-    // The service does not tell whose the bytes are, so they may all be one person's.
-    if log.used_bytes >= log.options.share() / 8 * 7 {
-        let [used, share, all] =
-            [log.used_bytes, log.options.share(), log.options.bytes].map(|it| it >> 10);
+    if log.options.drop_oldest {
         writeln!(
             io::stderr(),
-            "warning: old messages may be missing: the cluster's log holds {used} KiB, and drops \
-             the oldest beyond {share} KiB of one person or {all} KiB in all; keep earlier exports"
+            "warning: old messages may be missing, because this chat drops them when it is full; \
+             client 0 stops that with `difato chat init`"
         )?;
     }
     let rows = messages.iter().map(|message| {

@@ -194,6 +194,7 @@ impl Console {
             Typed::Send(_) => self.room.joined || self.room.has_failed || self.trouble.is_some(),
             Typed::Waiting | Typed::Unsend(_) => self.marked.len() == self.session.waiting(),
             Typed::Topic(_) if self.trouble.is_some() && self.logs.is_none() => true,
+            Typed::Exit if self.logs.is_none() && self.session.refusal_for_room().is_some() => true,
             Typed::Exit | Typed::Topic(_) => self.is_settled() && self.logs.is_none(),
             Typed::Online | Typed::Topics | Typed::Logs(..) => self.is_settled(),
         };
@@ -215,6 +216,9 @@ impl Console {
         let left = format!("messages that wait on disk until the next start: {waiting}");
         if self.display.is_terminal() {
             return if waiting > 0 { self.notice(&left) } else { Ok(()) };
+        }
+        if let Some(refusal) = self.session.refusal_for_room() {
+            return Err(io::Error::other(format!("{refusal}; {left}")).into());
         }
         if !self.is_settled() || self.logs.is_some() {
             let left = self.trouble.iter().fold(left, |left, why| format!("{left}; {why}"));

@@ -8,7 +8,7 @@
 //! | `console`, `typed`, `display`, `editor` | the client for terminals and scripts |
 //! | `web` | the page for the browser |
 //! | `session`, `feed`, `outbox`, `sending` | one person's reading and writing |
-//! | `admin` | what client 0 does |
+//! | `admin`, `trimming` | what client 0 does |
 //! | `service`, `directory`, `log`, `message` | the clusters, and what they store |
 //! | `text` | names, and text that is safe to show |
 //! | [`mod@bench`] | delay and throughput |
@@ -32,6 +32,7 @@ mod sending;
 mod service;
 mod session;
 mod text;
+mod trimming;
 mod typed;
 mod web;
 

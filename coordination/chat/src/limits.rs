@@ -16,6 +16,8 @@ pub(crate) const PEOPLE: usize = 1000;
 pub(crate) const CLUSTERS: usize = 16;
 /// What a cluster holds of the logs that were moved to it.
 pub(crate) const MOVED_BYTES: u64 = 1 << 30;
+/// How often client 0 deletes a member's entry that is in the way of one write, before it gives up.
+pub(crate) const OBSTACLES: usize = 8;
 
 /// Messages in the outbox.
 pub(crate) const WAITING: usize = 1000;
@@ -46,6 +48,8 @@ pub(crate) const PREVIEW_CHARS: usize = 200;
 pub(crate) const QUIET: Duration = Duration::from_secs(1);
 /// The pause before the client tries again what has failed.
 pub(crate) const RETRY: Duration = Duration::from_millis(500);
+/// The pause before it offers a message to a full log again. Servers store each attempt.
+pub(crate) const RETRY_WHEN_FULL: Duration = Duration::from_secs(3);
 /// How often the reader of a silent topic checks that its cluster answers.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(5);
 /// How often a display looks for changes other than messages.

@@ -4,25 +4,42 @@
 //! request can be repeated at any time.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use coordination_client::batch::{Compare, Executed, Get, Outcome, Subject, Test};
-use coordination_client::{Batch, Error, Put, Range, SecretValue, Space, key};
+use coordination_client::failure::Capacity;
+use coordination_client::{Batch, Error, Put, Range, Refusal, SecretValue, Space, key};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::directory::{Gate, Topic};
-use crate::limits::{BATCH, RETRY};
+use crate::limits::{BATCH, RETRY, RETRY_WHEN_FULL};
 use crate::locked;
 use crate::log::Query;
 use crate::message::{Place, random};
 use crate::outbox::{Record, Waiting};
 use crate::service::LOG;
-use crate::session::Session;
+use crate::session::{Obstacle, Session};
 
 const CHANGING: &str =
     "client 0 is changing the chat; if that takes long, it must run `difato chat init`";
+
+/// The log has refused messages for lack of room. The field says which limit it has reached.
+#[derive(Debug)]
+struct LogIsFull(&'static str);
+
+impl fmt::Display for LogIsFull {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} is full, so your message is refused and waits on disk; ask client 0 to make room \
+             with `difato chat trim TOPIC --keep N`",
+            self.0
+        )
+    }
+}
 
 /// Runs a sender for each topic, so that a closed one does not hold up the others.
 pub(crate) async fn run(session: Arc<Session>) {
@@ -44,14 +61,22 @@ pub(crate) async fn run(session: Arc<Session>) {
 }
 
 async fn drain(session: Arc<Session>, topic: String) -> String {
+    let mut most = BATCH;
     while session.has_waiting(&topic) {
-        let problem = send_some(&session, &topic).await.err();
-        let Some(problem) = problem else {
+        let Err(problem) = send_some(&session, &topic, most).await else {
             locked(&session.obstacles).remove(&topic);
+            most = BATCH.min(2 * most);
             continue;
         };
-        locked(&session.obstacles).insert(topic.clone(), format!("{problem:#}"));
-        sleep(RETRY).await;
+        let is_full = problem.is::<LogIsFull>();
+        if is_full && most > 1 {
+            // The log may still have room for the first of these messages.
+            most = 1;
+            continue;
+        }
+        let obstacle = Obstacle { why: format!("{problem:#}"), is_full };
+        locked(&session.obstacles).insert(topic.clone(), obstacle);
+        sleep(if is_full { RETRY_WHEN_FULL } else { RETRY }).await;
     }
     locked(&session.obstacles).remove(&topic);
     topic
@@ -65,7 +90,8 @@ struct Route {
     key: SecretValue,
 }
 
-async fn send_some(session: &Session, topic: &str) -> Result<()> {
+/// Sends at most `most` messages in one request.
+async fn send_some(session: &Session, topic: &str, most: usize) -> Result<()> {
     let service = &session.service;
     service.open_topic(topic).await?;
     let route = service.look(|all| {
@@ -83,7 +109,7 @@ async fn send_some(session: &Session, topic: &str) -> Result<()> {
     let newest = locked(&session.outbox).waiting.last().map_or(0, |it| it.number);
     let gate = pass_gate(session, &log, route.gate).await?;
     settle_earlier_parts(session, topic, route.at).await?;
-    let messages = hand_over(session, topic, route.at.part, newest)?;
+    let messages = hand_over(session, topic, route.at.part, newest, most)?;
     let mut batch = Batch::default().when(gate);
     for Waiting { body, .. } in &messages {
         let sealed = body.seal(route.version, &route.key, (topic, route.at.part, service.me));
@@ -104,7 +130,16 @@ async fn send_some(session: &Session, topic: &str) -> Result<()> {
         let fresh = messages.iter().filter(|it| it.tried.is_none()).map(|it| it.number);
         locked(&session.outbox).record(Record::Tried(fresh.collect(), None))?;
     }
-    let done = result.map_err(|error| service.explain(error))?;
+    let done = result.map_err(|error| match error {
+        Error::Refused(Refusal::Full(Capacity::Share, _)) => {
+            anyhow!(LogIsFull("your share of the chat"))
+        }
+        Error::Refused(Refusal::Full(Capacity::Space, _)) => anyhow!(LogIsFull("the chat")),
+        Error::Refused(Refusal::Full(Capacity::Service, _)) => {
+            anyhow!(LogIsFull("the chat's cluster"))
+        }
+        error => service.explain(error),
+    })?;
     confirm(session, topic, route.at.part, &messages, &done)
 }
 
@@ -138,10 +173,16 @@ async fn settle_earlier_parts(session: &Session, topic: &str, at: Topic) -> Resu
 }
 
 /// Notes that the next messages up to `newest` may arrive, and returns them as they were before.
-fn hand_over(session: &Session, topic: &str, part: u32, newest: u64) -> Result<Vec<Waiting>> {
+fn hand_over(
+    session: &Session,
+    topic: &str,
+    part: u32,
+    newest: u64,
+    most: usize,
+) -> Result<Vec<Waiting>> {
     let mut outbox = locked(&session.outbox);
     let next =
-        outbox.waiting.iter().filter(|it| it.topic == topic && it.number <= newest).take(BATCH);
+        outbox.waiting.iter().filter(|it| it.topic == topic && it.number <= newest).take(most);
     let next: Vec<Waiting> = next.cloned().collect();
     outbox.record(Record::Tried(next.iter().map(|it| it.number).collect(), Some(part)))?;
     Ok(next)

@@ -1,6 +1,6 @@
 //! One person in the chat. The terminal and the page share it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ pub(crate) struct Session {
     /// Wakes the sender.
     pub(crate) typed: Notify,
     /// By topic: why its messages wait, if the cluster answers.
-    pub(crate) obstacles: Mutex<BTreeMap<String, String>>,
+    pub(crate) obstacles: Mutex<BTreeMap<String, Obstacle>>,
     /// By topic: the last message that was confirmed.
     pub(crate) sent: Mutex<BTreeMap<String, Place>>,
     /// By topic: the task that keeps this person online, for as long as a feed holds it.
@@ -35,6 +35,13 @@ pub(crate) struct Session {
     marks_file: PathBuf,
     /// Processes may share a key, but not these files.
     _lock: Flock<File>,
+}
+
+/// Why the messages of a topic wait, although the cluster answers.
+pub(crate) struct Obstacle {
+    pub(crate) why: String,
+    /// The log has no room, and waiting will not change that.
+    pub(crate) is_full: bool,
 }
 
 /// A message that has waited for long enough to be shown as waiting.
@@ -134,7 +141,19 @@ impl Session {
             return Some("the cluster does not answer; what you type waits on disk".to_owned());
         }
         let (overdue, obstacles) = (self.overdue(), locked(&self.obstacles));
-        overdue.iter().find_map(|it| Some(format!("{}: {}", it.topic, obstacles.get(&it.topic)?)))
+        overdue.iter().find_map(|Overdue { topic, .. }| {
+            Some(format!("{topic}: {}", obstacles.get(topic)?.why))
+        })
+    }
+
+    /// The refusal, if messages wait, and all of them only for room in a full log.
+    pub(crate) fn refusal_for_room(&self) -> Option<String> {
+        let topics: BTreeSet<String> =
+            locked(&self.outbox).waiting.iter().map(|message| message.topic.clone()).collect();
+        let obstacles = locked(&self.obstacles);
+        let lack_of_room = |topic| obstacles.get(topic).filter(|obstacle| obstacle.is_full);
+        let all: Vec<&Obstacle> = topics.iter().map(lack_of_room).collect::<Option<_>>()?;
+        Some(all.first()?.why.clone())
     }
 
     pub(crate) fn mark(&self, topic: &str) -> Option<Place> {

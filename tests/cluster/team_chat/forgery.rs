@@ -12,7 +12,7 @@ use testing::processes::clients::runtime;
 use super::{Person, assert_refused, builder, chat, export, holds, said, script};
 
 /// Uses a space through the library.
-fn by_hand(
+pub(super) fn by_hand(
     cluster: &Cluster,
     (client, space): (u32, &str),
     work: impl AsyncFnOnce(&Space) -> anyhow::Result<()>,
@@ -110,28 +110,31 @@ fn a_stolen_key_cannot_flush_the_log() {
     resize(&cluster, "chat-log", LOG_BYTES as u64);
     script(&cluster, 1, "evidence\n").done();
     script(&cluster, 2, "before the theft\n").done();
-    let before = chat(&cluster, "export general").run();
-    assert!(before.stdout.contains("before the theft") && before.stderr.is_empty(), "{before}");
     by_hand(&cluster, (2, "chat-log"), async |log| {
         let junk = Put::new(key!["log", "general", 0], vec![1u8; JUNK_BYTES]);
         let then = vec![Put { numbered: true, ..junk }.into(); 8];
         let batch = Batch { then, ..Batch::default() };
+        let mut refused = 0;
         for _ in 0..2 * LOG_BYTES / (8 * JUNK_BYTES) {
-            log.batch(batch.clone()).await?;
+            refused += usize::from(log.batch(batch.clone()).await.is_err());
         }
+        assert!(refused > 0);
         Ok(())
     });
     script(&cluster, 1, "afterwards\n").done();
     let after = chat(&cluster, "export general").run();
-    assert!(after.code == Some(0) && after.stderr.contains("may be missing"), "{after}");
-    assert_eq!(said(&after.stdout, "message"), ["rui: evidence", "rui: afterwards"]);
+    assert!(after.code == Some(0) && after.stderr.is_empty(), "{after}");
+    let all = ["rui: evidence", "ana: before the theft", "rui: afterwards"];
+    assert_eq!(said(&after.stdout, "message"), all);
 }
 
 fn forge_directory(cluster: &Cluster) {
     by_hand(cluster, (2, "chat"), async |space| {
         let name = r#"{"name":"boss","removed":false}"#;
         assert!(space.put(key!["name", 2], name).await.is_err());
-        space.put(key!["name", 3], name).await?;
+        // Client 0 must delete this entry before it can invite client 3.
+        space.put(key!["name", 3], name).readers(&[0, 1, 2]).await?;
+        space.put(key!["name", 4], name).await?;
         for version in [2, 9] {
             space.put(key!["key", version, 1], secret([0u8; 32])).readers(&[1]).await?;
         }

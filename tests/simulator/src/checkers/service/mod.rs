@@ -7,7 +7,7 @@
 //! | module | requirement |
 //! |---|---|
 //! | `leases` | the clock is never ahead; no lease ends while trusted; grants need a lease |
-//! | `entries` | one holder per lock; no tuple is taken twice or lost; no update or secret is lost |
+//! | `entries` | one holder per lock; no tuple or update is lost or doubled; secrets stay secret |
 //! | `news` | watches are complete; believed news is true; true news arrives promptly |
 //!
 //! With durability `process`, a power failure can undo executed requests, and with them locks and
