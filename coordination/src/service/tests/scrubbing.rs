@@ -13,20 +13,13 @@ impl Server {
         self.service.snapshot().concat().windows(OLD.len()).any(|bytes| bytes == OLD)
     }
 
-    fn execute_raw(&mut self, payload: &[u8]) -> Vec<u8> {
-        self.order += 1;
-        let id = OrderId { client: ClientId(0), session: 1, count: self.order };
-        let order = OrderNumber(self.order);
-        self.service.execute(&Delivered { order, id, time: Micros(0), payload })
-    }
-
     /// Takes the space `default` through a conversion, in which every value becomes zeros.
     fn encrypt(&mut self) {
         let mut index = 0;
         let mut import = |step| {
             let request = LargeRequest::Import { space: DEFAULT_SPACE.into(), run: 1, index, step };
             index += 1;
-            self.execute_raw(&request.encode())
+            self.execute_raw(0, &request.encode())
         };
         let begun = import(ImportStep::BeginConversion(KeyId { counter: 1, digest: [7; 16] }));
         Reply::decode(&begun).unwrap().answer.unwrap();
@@ -47,7 +40,7 @@ impl Server {
     fn scrub(&mut self) -> Scrub {
         let mut so_far = Scrub::Freeing;
         loop {
-            let reply = self.execute_raw(&LargeRequest::Scrub(so_far).encode());
+            let reply = self.execute_raw(0, &LargeRequest::Scrub(so_far).encode());
             so_far = Reply::decode_with_scrub(&reply).unwrap().1;
             self.service.check_invariants();
             self.restart();
@@ -104,6 +97,6 @@ fn s16_only_client_0_scrubs_and_only_at_level_6() {
     assert_eq!(too_early.answer, Err(Mistake::Encoding.into()));
     let mut s = Server::at_level(6);
     assert!(matches!(s.execute(1, &request(Scrub::Freeing)).answer, Err(Error::Denied { .. })));
-    let backwards = s.execute_raw(&request(Scrub::Rewriting { from: u64::MAX, until: 0 }));
+    let backwards = s.execute_raw(0, &request(Scrub::Rewriting { from: u64::MAX, until: 0 }));
     assert_eq!(Reply::decode_with_scrub(&backwards).unwrap().1, Scrub::Done);
 }
