@@ -33,6 +33,8 @@ REPLACE_KEYS = "difato cluster replace-keys"
 RESTORE_KEYS = "difato cluster restore-keys"
 ENCRYPT = "difato space encrypt"
 EDIT_SETTING = "sed "
+# A revocation or a rotation says this if it has not replaced all space keys of its client.
+KEEPS_SPACE_KEYS = re.compile("may still (open new values|hold space keys)")
 
 
 def encrypt(space: str) -> str:
@@ -97,6 +99,21 @@ class Access:
         self.withdrawn |= self.keys("client", client)
         self.suspect |= self.keys("space")
         self.exposed |= {key for key in self.suspect if machine.name in key.holders}
+
+    def held_by(self, machine: Machine, space: str = "") -> set[Key]:
+        """The keys of this space, or of all spaces, that a machine has ever had."""
+        return {key for key in self.keys("space", space) if machine.name in key.holders}
+
+    def check_no_key_in(self, backup: Path) -> None:
+        self.thief.harvest()
+        contents = backup.read_bytes()
+        for secret, key in self.thief.by_secret.items():
+            # What the thief has of the admin key is public. An operator's key has several parts.
+            part = secret[:64]
+            if key.kind != "admin" and (
+                part.encode() in contents or bytes.fromhex(part) in contents
+            ):
+                raise Fault(f"the backup {backup} holds the {key}")
 
     def used_keys(self, space: str) -> set[Key]:
         """Those that `space encrypt` replaces. A prepared key is not among them."""

@@ -195,10 +195,22 @@ def save_keys(world: World, line: str = SAVE_KEYS) -> None:
 
 
 def export(
-    world: World, app: ClientMachine, start: str = "difato client export", only: str = ""
+    world: World,
+    app: ClientMachine,
+    start: str = "difato client export",
+    only: str = "",
+    is_front_end: bool = False,
 ) -> Result:
-    """Gives a machine its bundle, with the keys of all spaces or of `only` one."""
+    """Gives a machine its bundle, with the keys of all its spaces or of `only` one."""
     line = f"{start} --id {app.client}" + (f" --spaces {only}" if only else "")
+    if is_front_end:
+        line += " --etcd"
+        etcd = world.spaces["etcd"]
+        etcd.readers = etcd.readers and etcd.readers | {app.client}
+        etcd.writers = etcd.writers and etcd.writers | {app.client}
+    given = {name for name, space in world.spaces.items() if space.admits(app.client)}
+    given &= {only} if only else given
+    held = world.access.held_by(app)
     if world.chance(0.5):
         exported = result = world.operator.must(f"{line} --to {app.name}")
     else:
@@ -208,12 +220,10 @@ def export(
             result = app.run("difato client install bundle")
         result.expect(result.ok or "installed already" in result.stderr, "a bundle is refused")
     app.is_outdated = False
-    if only:
-        app.lacks = set(world.keyed) - {only}
-        app.has_next = world.prepared & {only}
-    else:
-        app.lacks = set()
-        app.has_next = set(world.prepared)
+    app.lacks = set(world.keyed) - given
+    app.has_next = world.prepared & given
+    needless = [key for key in world.access.held_by(app) - held if key.owner not in given]
+    exported.expect(not needless, f"a client gets keys without a right: {access.names(needless)}")
     if "Try:" in result.stdout:
         try_example(world, app, result.named_commands()[0])
     return exported
@@ -261,6 +271,9 @@ def encrypt(world: World, name: str, line: str = "", may_stop: bool = False) -> 
     else:
         world.access.withdrawn |= replaced
         world.access.expect_refused(replaced)
+        if not space.encrypted:
+            world.check_erased(name)
+            space.is_erased = True
         space.encrypted = True
         space.interrupted = False
         space.rolled_back = False

@@ -1,6 +1,8 @@
-"""The steps of ordinary days: entries, spaces, rights, clients, keys and edited files."""
+"""The steps of ordinary days: entries, spaces, rights, keys and edited files."""
 
 from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
 
 import advice
 import files
@@ -11,7 +13,6 @@ from world import PUT_CALLS, WITNESS, Advice, ClientMachine, World
 
 SPACE_NAMES = ["db", "vault", "team/a.b"]
 KEYS = [f"entry/{letter}" for letter in "abcde"]
-MAX_APPS = 3
 
 
 def any_user(world: World) -> tuple[Machine, int]:
@@ -25,7 +26,7 @@ def write(world: World, name: str, secret: bool = False) -> None:
     machine, client = any_user(world)
     space = world.spaces[name]
     key = world.random.choice(KEYS)
-    entry = Entry(world.marker(hidden=secret or space.encrypted), owner=client, secret=secret)
+    entry = Entry(world.marker(secret or space.encrypted, name), owner=client, secret=secret)
     line = f"difato put {key} {entry.value} --space {name} --client {client}"
     if secret or world.chance(0.1):
         is_outdated = isinstance(machine, ClientMachine) and machine.is_outdated
@@ -37,6 +38,12 @@ def write(world: World, name: str, secret: bool = False) -> None:
         result = machine.run(line)
         result.expect(not result.ok, "a client writes without the right")
         return
+    if entry.would_lift(space.entries.get(key)):
+        result = machine.run(line)
+        result.expect(not result.ok, "a write silently opens an entry to other clients")
+        if world.chance(0.5):
+            return
+        advice.insist(world, machine, f"difato delete {key} --space {name} --client {client}", name)
     if advice.may_fail(world, machine, name):
         advice.insist(world, machine, line, name)
     elif (result := world.maybe_kill(machine, line, PUT_CALLS)).killed:
@@ -78,6 +85,11 @@ def delete(world: World) -> None:
         del space.entries[key]
 
 
+def revision(world: World, name: str) -> int:
+    line = f"difato space show {name} --client 0 --json"
+    return int(advice.insist(world, world.operator, line, name).objects()[0]["revision"])
+
+
 def create_space(world: World) -> None:
     unused = [name for name in SPACE_NAMES if name not in world.spaces]
     if not unused:
@@ -85,10 +97,14 @@ def create_space(world: World) -> None:
     name = world.random.choice(unused)
     flags = ["", "--encrypted", "--plain", "--plain"]
     flag = "" if name in world.keyed else world.random.choice(flags)
-    line = f"difato space create {name} --client 0 --users all {flag}"
+    named = world.random.choice([None, None, set(), world.some_clients()])
+    users = None if named is None else named | {0}
+    line = f"difato space create {name} --client 0 --users {listed(named, WITNESS)} {flag}"
     with world.access.replacing(world.access.keys("space", name)):
         result = world.complete(world.operator, line, done="exists already")
-    world.spaces[name] = Space(encrypted=flag != "--plain")
+    world.spaces[name] = Space(flag != "--plain", readers=users, writers=users)
+    is_above = revision(world, name) > world.last_revisions.get(name, 0)
+    result.expect(is_above, "a space that is created again reuses its revisions")
     if flag != "--plain":
         world.forget_next_keys({name})
         world.note_new_key(name)
@@ -100,7 +116,14 @@ def create_space(world: World) -> None:
 def delete_space(world: World) -> None:
     name = world.any_space()
     if name in SPACE_NAMES:
-        advice.insist(world, world.operator, f"difato space delete {name} --client 0 --yes", name)
+        line = f"difato space delete {name} --client 0"
+        if world.spaces[name].is_settled:
+            world.last_revisions[name] = revision(world, name)
+        if world.spaces[name].entries:
+            unasked = world.operator.run(line)
+            is_refused = unasked.code == 2 and "--yes" in unasked.stderr
+            unasked.expect(is_refused, "a space with entries is deleted without a question")
+        advice.insist(world, world.operator, f"{line} --yes", name)
         advice.drop_reminders_to_encrypt(world, name)
         del world.spaces[name]
 
@@ -114,7 +137,16 @@ def change_rights(world: World) -> None:
     flags = f"--users {add}"
     if readers != writers:
         flags = f"--read {read} --add {add} --take {add}"
-    advice.insist(world, world.operator, f"difato space change {name} --client 0 {flags}", name)
+    change = f"difato space change {name} --client 0"
+    if space.is_settled and world.chance(0.5):
+        # Neither change may undo the other.
+        size = (8 << 20) + world.time
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(world.operator.must, [f"{change} {flags}", f"{change} --bytes {size}"]))
+        shown = world.operator.must(f"difato space show {name} --client 0 --json")
+        shown.expect(shown.objects()[0]["bytes"] == size, "a change of rights has undone another")
+    else:
+        advice.insist(world, world.operator, f"{change} {flags}", name)
     space.readers = readers
     space.writers = writers
 
@@ -135,66 +167,13 @@ def replace_key(world: World) -> None:
 
 def export_client(world: World) -> None:
     name = world.any_space()
-    only = name if world.spaces[name].encrypted and world.chance(0.4) else ""
-    advice.export(world, world.random.choice(world.apps), only=only)
-
-
-def change_clients(world: World, change: str) -> None:
-    """Changes the list, and takes it to the hosts, as docs/tasks/client-keys.md says.
-
-    The operator may forget one host or all, and learns of that only from `status`.
-    """
-    operator = world.operator
-    client_list = operator.folder / "keys/clients.key"
-    line = f"difato client {change}"
-    (before,) = operator.must("difato client list --json").objects()
-    result = world.maybe_kill(operator, line)
-    if result.killed:
-        if client_list.exists():
-            result = operator.must("difato client apply")
-        (after,) = operator.must("difato client list --json").objects()
-        if after["version"] == before["version"]:
-            result = operator.run(line)
-    advice.remember(world, result.check(), but=("difato client apply",))
-    world.clients_changed = world.time
-    world.outdate_apps()
-    world.forget_next_keys(world.prepared)
-    told = world.random.sample(world.servers, world.random.choice([3, 3, 3, 2, 0]))
-    # A new key that only some hosts have may wait for the sequencer's host.
-    with world.access.paused():
-        for server in told:
-            world.complete(server, f"difato client apply {server.fetch(client_list)}")
-    if len(told) < len(world.servers):
-        advice.reach_forgotten_hosts(world)
-
-
-def add_client(world: World) -> None:
-    change_clients(world, "add")
-    (listing,) = world.operator.must("difato client list --json").objects()
-    client = listing["clients"][-1]["id"]
-    world.clients.add(client)
-    if len(world.apps) < MAX_APPS:
-        world.apps.append(ClientMachine(world.root, client))
-        advice.export(world, world.apps[-1])
-
-
-def rotate_client(world: World) -> None:
-    client = world.random.choice([0, *(app.client for app in world.apps)])
-    world.access.rotate(client)
-    change_clients(world, f"rotate {client}")
-    if client == 0:
-        world.administrator_rotated = world.time
-
-
-def revoke_client(world: World) -> None:
-    if len(world.apps) == 1:
-        add_client(world)
-    app = world.apps.pop(world.random.randrange(len(world.apps)))
-    world.access.revoke(app.client, app)
-    world.clients.remove(app.client)
-    change_clients(world, f"revoke {app.client}")
-    result = app.run(f"difato put {KEYS[0]} {world.marker(hidden=True)}")
-    result.expect(not result.ok, "a revoked client writes")
+    space = world.spaces[name]
+    app = world.random.choice(world.apps)
+    if space.encrypted and space.admits(app.client) and world.chance(0.4):
+        advice.export(world, app, only=name)
+    else:
+        is_front_end = world.spaces["etcd"].is_settled and world.chance(0.3)
+        advice.export(world, app, is_front_end=is_front_end)
 
 
 def rewrite_toml(world: World) -> None:
@@ -229,8 +208,9 @@ def save_in_utf_16(world: World, machine: Machine) -> None:
 
 
 def shorten_server_toml(world: World) -> None:
+    edit = world.random.choice(["""echo 'wall = "sandbox"' >""", "truncate -s 0", "rm -f"])
     for machine in [world.operator, *world.servers]:
-        machine.must("""echo 'wall = "sandbox"' >$DIFATO_DIR/server.toml""")
+        machine.must(f"{edit} $DIFATO_DIR/server.toml")
 
 
 def audit_space(world: World, name: str) -> None:

@@ -10,7 +10,7 @@ import advice
 import daily
 import files
 import generations
-from machines import Result
+from machines import Fault, Result
 from model import Backup, SavedKeys
 from world import World
 
@@ -33,8 +33,11 @@ def save_keys(world: World) -> None:
 def back_up(world: World) -> None:
     server = world.random.choice(world.servers)
     file = world.root / f"backups/{len(world.backups)}.backup"
-    line = f"difato backup {file}"
-    world.complete(server, line, done="exists already")
+    world.complete(server, f"difato backup {file}", done="exists already")
+    world.access.check_no_key_in(file)
+    for name, space in world.spaces.items():
+        if space.is_erased and files.plain_in(name).encode() in file.read_bytes():
+            raise Fault(f"{file} holds the plaintext that the space {name} had earlier")
     result = world.operator.run(f"difato backup --check {file}")
     result.expect(result.ok, "`backup` has succeeded, and `backup --check` refuses its file")
     spaces = copy.deepcopy(world.spaces)

@@ -19,6 +19,11 @@ HIDDEN = "marker-of-a-value-that-only-clients-may-see-"
 VISIBLE = "marker-in-the-open-"
 
 
+def plain_in(space: str) -> str:
+    """How the markers begin that were written to this space in plain."""
+    return f"{VISIBLE}{space}-"
+
+
 def written_parts(path: Path) -> Iterator[bytes]:
     """A file without its holes, which are most of a server's rings and disks."""
     with path.open("rb", buffering=0) as file:

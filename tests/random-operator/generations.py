@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 
 import advice
 import daily
@@ -10,7 +11,7 @@ import files
 from files import VISIBLE
 from machines import TIMEOUT_S, Fault, Result
 from servers import await_serving, cut_power
-from world import FIRST_CLIENTS, World
+from world import FIRST_CLIENTS, WITNESS, World
 
 PLAN_STEPS = ("difato restore", "difato server", "difato cluster seal", "difato status")
 
@@ -75,9 +76,15 @@ def start_cluster(world: World) -> None:
 def set_up(world: World) -> None:
     with world.access.paused():
         start_cluster(world)
+        early = world.apps[0]
+        refused = early.run("difato get --all --space etcd")
+        refused.expect(not refused.ok, "a client that is no front end reads the space etcd")
+        if world.access.held_by(early, "etcd"):
+            raise Fault("a client that is no front end has the key of the space etcd")
+        world.operator.must(f"difato space change etcd --client 0 --users 0,{WITNESS}")
     late = world.apps[1]
     advice.save_keys(world)
-    advice.export(world, late)
+    advice.export(world, late, is_front_end=True)
     for name in world.spaces:
         daily.write(world, name)
     # Names are visible, so this shows that the search reaches what servers store.
@@ -110,7 +117,18 @@ def restart_servers(world: World) -> None:
     for server in chosen:
         server.boot()
     await_serving(world.operator, world.servers)
+    status = world.operator.must("difato status --json")
+    walls = {server["wall"]["kind"] for server in json.loads(status.stdout)}
+    status.expect(walls == {"sandbox"}, "a guest runs without a wall")
     world.access.try_keys()
+
+
+def retire_by_mistake(world: World) -> None:
+    """Nobody answers the question of `retire`, as in a script."""
+    server = world.random.choice(world.servers)
+    result = server.run(f"difato retire --id {(world.servers.index(server) + 1) % 3}")
+    is_retired = (server.folder / "retired.toml").exists()
+    result.expect(not result.ok and not is_retired, "`retire` has skipped its question")
 
 
 def power_failure(world: World) -> None:

@@ -26,6 +26,13 @@ class Entry:
     owner: int = 0
     secret: bool = False
 
+    def would_lift(self, present: Entry | None) -> bool:
+        """Whether it lacks a protection of the entry that it would overwrite."""
+        if not present:
+            return False
+        loses_readers = present.readers is not None and self.readers is None
+        return loses_readers or (present.secret and not self.secret)
+
 
 @dataclass
 class Space:
@@ -36,10 +43,15 @@ class Space:
     # In these two cases, clients may fail until `space encrypt` has run to its end.
     interrupted: bool = False
     rolled_back: bool = False
+    # It was plain, and `space encrypt` has ended since.
+    is_erased: bool = False
 
     @property
     def is_settled(self) -> bool:
         return not (self.interrupted or self.rolled_back)
+
+    def admits(self, client: int) -> bool:
+        return includes(self.readers, client) or includes(self.writers, client)
 
     def seen_by(self, client: int) -> dict[str, str]:
         return {key: it.value for key, it in self.entries.items() if includes(it.readers, client)}

@@ -17,6 +17,7 @@ import advice
 import daily
 import disasters
 import generations
+import members
 import stand_ins
 import team
 import team_advice
@@ -42,9 +43,9 @@ WEIGHTS: dict[Step, float] = {
     daily.prepare_key: 3,
     daily.replace_key: 6,
     daily.export_client: 2,
-    daily.add_client: 1,
-    daily.rotate_client: 1.5,
-    daily.revoke_client: 1.5,
+    members.add_client: 1,
+    members.rotate_client: 1.5,
+    members.revoke_client: 1.5,
     daily.rewrite_toml: 3,
     daily.shorten_server_toml: 1,
     advice.follow_reminders: 2,
@@ -59,6 +60,7 @@ WEIGHTS: dict[Step, float] = {
     generations.new_server_keys: 0.7,
     generations.restart_servers: 0.7,
     generations.power_failure: 0.7,
+    generations.retire_by_mistake: 0.3,
 }
 LAST_STEPS: list[Step] = [
     advice.follow_reminders,

@@ -22,7 +22,7 @@ from team_advice import (
     remove_mistyped_machines,
     set_client_rate,
 )
-from team_world import SAVED_KEYS, App, TeamWorld
+from team_world import SAVED_KEYS, WITNESS, App, TeamWorld
 
 # Besides the front end.
 MAX_APPS = 2
@@ -50,14 +50,16 @@ def set_up(world: TeamWorld) -> None:
         for server in world.servers:
             server.boot()
         first.must("difato cluster change --yes")
+        first.must(f"difato space change etcd --client 0 --users 0,{WITNESS}")
     for space in world.spaces:
-        first.must(f"difato put greeting {space} --space {space}")
+        first.must(f"difato put greeting {space} --space {space} --client 0")
     first.must(SAVE)
     keep_copy(world)
     set_shipping(world, first)
     front_end = world.front_end
     front_end.boot()
     front_end.client = client_of(first.must(f"difato client setup {front_end.name} --etcd"))
+    world.users["etcd"].add(front_end.client)
     add_machine(world, first)
     first.must(SAVE)
     shutil.copytree(first.folder, second.folder)
@@ -93,8 +95,13 @@ def add_two_machines_at_once(world: TeamWorld) -> None:
         note_machine(world, app, insist(world, operator, line, first=result))
 
 
-def revoke(world: TeamWorld, operator: Machine, flag: str, unreachable: int = 0) -> None:
-    """The command must say just what is true. `status` then leads to the missed hosts."""
+def revoke(
+    world: TeamWorld, operator: Machine, flag: str, unreachable: int = 0, may_stop: bool = False
+) -> None:
+    """The command must say just what is true. `status` then leads to the missed hosts.
+
+    If it `may_stop`, it need not replace the space keys, and `status` must lead to those too.
+    """
     access = world.access
     app = world.apps.pop(world.random.randrange(len(world.apps)))
     line = f"difato client revoke {flag} {app.client}"
@@ -105,7 +112,8 @@ def revoke(world: TeamWorld, operator: Machine, flag: str, unreachable: int = 0)
         is_stored = app.client in read_toml(operator.folder / "clients.toml").get("revoked", [])
         listing = operator.run("difato client list") if is_stored and unreachable else None
     if not listing:
-        result = insist(world, operator, line, first=None if unreachable else result)
+        result = insist(world, operator, line, None if unreachable else result, may_stop)
+        note_new_key(world, operator)
     else:
         world.without_ssh.add(operator)
     world.revoked.append(app)
@@ -114,7 +122,7 @@ def revoke(world: TeamWorld, operator: Machine, flag: str, unreachable: int = 0)
     if works or lags:
         result.expect(NOT_IN_FORCE in result.text, "a revocation is reported, but is not in force")
         result.expect(listing, "a revocation misses a host that answers")
-        result.expect(result.ok != bool(flag), "a revocation that misses a host has the wrong code")
+        result.expect(not result.ok, "a revocation that misses a host succeeds")
         result.expect(
             not works or unreachable > 1, "a key works, though most hosts have revoked it"
         )
@@ -122,6 +130,9 @@ def revoke(world: TeamWorld, operator: Machine, flag: str, unreachable: int = 0)
         listing.expect(NOT_IN_FORCE in listing.text, "a listed revocation is not in force")
     else:
         result.expect(NOT_IN_FORCE not in result.text, "a revocation in force is denied")
+    if result.ok:
+        access.withdrawn |= access.held_by(app)
+        access.expect_refused(access.held_by(app))
 
 
 def revoke_machine(world: TeamWorld) -> None:
@@ -142,7 +153,10 @@ def rotate(world: TeamWorld, client: int) -> None:
     old_keys = world.access.keys("client", client)
     world.access.rotate(client)
     flag = "--ssh" if world.chance(0.7) else ""
-    make_key(world, f"difato client rotate {flag} {client}")
+    operator = world.any_operator()
+    # Without ssh, the new key is not in force yet, so the space keys stay.
+    insist(world, operator, f"difato client rotate {flag} {client}", may_stop=not flag)
+    note_new_key(world, operator)
     if flag:
         world.access.expect_refused(old_keys)
 
@@ -190,11 +204,30 @@ def create_or_delete_space(world: TeamWorld) -> None:
     if SPACE in world.spaces:
         insist(world, operator, f"difato space delete {SPACE} --client 0 --yes")
         world.spaces.remove(SPACE)
+        world.users.pop(SPACE, None)
         return
+    users = "all"
+    if world.chance(0.6):
+        # The last step takes the keys of all spaces from the front end.
+        world.users[SPACE] = {world.front_end.client}
+        users = f"{WITNESS},{world.front_end.client}"
     with world.access.replacing(world.access.keys("space", SPACE)):
-        make_key(world, f"difato space create {SPACE} --client 0 --users all", operator)
+        make_key(world, f"difato space create {SPACE} --client 0 --users {users}", operator)
     operator.must(f"difato put greeting {SPACE} --space {SPACE} --client 0")
     world.spaces.append(SPACE)
+
+
+def give_right(world: TeamWorld) -> None:
+    """The right must bring the space's key to the machine."""
+    if not world.apps:
+        add_machine(world)
+    space = world.random.choice(sorted(world.users))
+    app = world.random.choice(world.apps)
+    world.users[space].add(app.client)
+    users = ",".join(map(str, sorted({0, WITNESS, *world.users[space]})))
+    insist(world, world.any_operator(), f"difato space change {space} --client 0 --users {users}")
+    read = app.run(f"difato get greeting --space {space}")
+    read.expect(read.ok, "a new right does not bring its key")
 
 
 def set_shipping(world: TeamWorld, operator: Machine | None = None) -> None:
@@ -237,7 +270,7 @@ def mistype_a_machine(world: TeamWorld) -> None:
         text.write(entry)
     if world.chance(0.5):
         operator.run("difato client update")
-    revoke(world, operator, "--ssh")
+    revoke(world, operator, "--ssh", may_stop=True)
     record(world.root, f"# {file} loses those lines")
     remove_mistyped_machines(operator)
     for colleague in dict.fromkeys([operator, *world.operators]):
@@ -287,6 +320,7 @@ WEIGHTS: dict[TeamStep, float] = {
     add_clients_without_ssh: 2,
     replace_space_key: 3,
     create_or_delete_space: 3,
+    give_right: 1.5,
     set_shipping: 2,
     make_backups: 1.5,
     update_machines: 1,

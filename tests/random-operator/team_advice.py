@@ -5,7 +5,16 @@ from __future__ import annotations
 import re
 import shutil
 
-from access import EDIT_SETTING, ENCRYPT, REPLACE_KEYS, RESTORE_KEYS, UPDATE, Difference, encrypt
+from access import (
+    EDIT_SETTING,
+    ENCRYPT,
+    KEEPS_SPACE_KEYS,
+    REPLACE_KEYS,
+    RESTORE_KEYS,
+    UPDATE,
+    Difference,
+    encrypt,
+)
 from files import read_toml
 from findings import Check
 from machines import Fault, Machine, Result
@@ -54,14 +63,20 @@ def remove_mistyped_machines(operator: Machine) -> str:
     return mistyped
 
 
-def insist(world: TeamWorld, operator: Machine, line: str, first: Result | None = None) -> Result:
-    """Runs a command, and does what its refusals say."""
+def insist(
+    world: TeamWorld,
+    operator: Machine,
+    line: str,
+    first: Result | None = None,
+    may_stop: bool = False,
+) -> Result:
+    """Runs a command, and does what its refusals say. It `may_stop` before the space keys."""
     if re.match("difato client (add|rotate|revoke)", line) and "--ssh" not in line:
         world.without_ssh.add(operator)
     working = world.access.working
     result = first or operator.run(line)
     for _ in range(MAX_TRIES):
-        if result.ok:
+        if result.ok or (may_stop and KEEPS_SPACE_KEYS.search(result.stderr)):
             return result
         world.counts["refusals"] += 1
         if "client_rate" in result.stderr:

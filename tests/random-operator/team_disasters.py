@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import re
 import shutil
 
@@ -15,15 +16,22 @@ from team_world import SAVED_KEYS, Backup, TeamWorld
 
 
 def back_up(world: TeamWorld) -> None:
+    """A backup holds no key, so the operator's command must say if the saved keys lack one."""
     file = world.root / f"safe/{len(world.backups)}.backup"
     if world.chance(0.3):
-        # The team does not save the keys after each step, and the file is made all the same.
-        result = world.any_operator().run(f"difato backup --ssh {file}")
-        is_written = result.ok or "a restore also needs keys" in result.stderr
-        result.expect(is_written, "no backup is made")
+        operator = world.any_operator()
+        line = f"difato backup --ssh {file}"
+        result = operator.run(line)
+        if file.exists():
+            names_remedy = result.code == 1 and "difato cluster save-keys" in result.stderr
+            result.expect(result.ok or names_remedy, "a backup fails, and names no remedy")
+        else:
+            ask_colleagues_to_save(world)
+            insist(world, operator, line)
     else:
         world.random.choice(world.servers).must(f"difato backup {file}")
-    world.backups.append(Backup(file, list(world.spaces)))
+    world.access.check_no_key_in(file)
+    world.backups.append(Backup(file, list(world.spaces), copy.deepcopy(world.users)))
 
 
 def stop_cluster(world: TeamWorld, erased: list[Server]) -> None:
@@ -59,6 +67,7 @@ def restore(world: TeamWorld) -> None:
         else:
             insist(world, operator, line, first=result)
     world.spaces = list(backup.spaces)
+    world.users = copy.deepcopy(backup.users)
     team_advice.note_new_key(world, operator)
     keep_copy(world)
 

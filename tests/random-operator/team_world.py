@@ -81,6 +81,7 @@ class FrontEnd(App):
 class Backup:
     file: Path
     spaces: list[str]
+    users: dict[str, set[int]]
 
 
 class TeamWorld:
@@ -107,6 +108,10 @@ class TeamWorld:
         self.apps: list[App] = []
         self.revoked: list[App] = []
         self.spaces = ["default", "etcd"]
+        # The clients of the machines that a space admits, unless it admits all.
+        self.users: dict[str, set[int]] = {"etcd": set()}
+        # Each machine's name, with each space in which it has ever had a right.
+        self.ever_admitted: set[tuple[str, str]] = set()
         self.ship = ""
         self.saved_secrets: set[str] = set()
 
@@ -138,6 +143,9 @@ class TeamWorld:
     def machines(self) -> list[App]:
         return [self.front_end, *self.apps]
 
+    def spaces_of(self, app: App) -> list[str]:
+        return [space for space in self.spaces if app.client in self.users.get(space, {app.client})]
+
     def locked_out(self) -> list[Difference]:
         def reads(app: App, space: str) -> bool:
             return app.run(f"difato get greeting --space {space}").stdout == f"{space}\n"
@@ -145,7 +153,7 @@ class TeamWorld:
         return [
             Difference(f"{app.name} is locked out", (UPDATE, APPLY), is_urgent=True)
             for app in self.machines()
-            if not all(reads(app, space) for space in self.spaces)
+            if not all(reads(app, space) for space in self.spaces_of(app))
         ]
 
     def outdated_machines(self) -> list[Difference]:
@@ -160,11 +168,23 @@ class TeamWorld:
     def check(self) -> None:
         self.front_end.check_watch(f"step-{self.time}")
         self.check_revoked_machines()
+        self.check_needless_keys()
         for host in self.servers:
             settings = tomllib.loads((host.folder / "backups.toml").read_text())
             if settings.get("ship", "") != self.ship or not settings.get("daily", True):
                 raise Fault(f"{host.name} does not ship with {self.ship!r}\n{settings}")
         self.check_saved_keys()
+
+    def note_rights(self) -> None:
+        for app in self.machines():
+            self.ever_admitted |= {(app.name, space) for space in self.spaces_of(app)}
+
+    def check_needless_keys(self) -> None:
+        self.note_rights()
+        for app in self.machines():
+            for key in self.access.held_by(app):
+                if (app.name, key.owner) not in self.ever_admitted:
+                    raise Fault(f"{app.name} has never had a right for its {key}")
 
     def check_revoked_machines(self) -> None:
         for app in self.revoked:

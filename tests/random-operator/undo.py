@@ -55,6 +55,8 @@ def put_back(world: World, name: str, client: int, source: str, earlier: dict[st
         # The client would become the owner, and so a new reader.
         if client != old.owner and not includes(old.readers, client):
             continue
+        if old.would_lift(present):
+            continue
         if not present or (
             overwrite and includes(present.readers, client) and present.value != old.value
         ):
@@ -69,7 +71,7 @@ def delete_by_mistake(world: World, name: str, client: int) -> None:
     world.operator.must(f"difato delete --prefix entry/ {flags}")
     world.spaces[name].entries.clear()
     if world.chance(0.5):
-        later = Entry(world.marker(hidden=world.spaces[name].encrypted), owner=client)
+        later = Entry(world.marker(world.spaces[name].encrypted, name), owner=client)
         world.operator.must(f"difato put entry/a {later.value} {flags}")
         world.spaces[name].entries["entry/a"] = later
 
@@ -107,7 +109,7 @@ def export_for_etcd(world: World) -> None:
     if client is None:
         return
     operator = world.operator
-    value = world.marker(hidden=world.spaces[name].encrypted)
+    value = world.marker(world.spaces[name].encrypted, name)
     operator.must(f"difato put {ETCD_KEY} {value} --space {name} --client {client}")
     disasters.back_up(world)
     backup = world.backups[-1]

@@ -8,8 +8,9 @@ from pathlib import Path
 from random import Random
 
 import files
-from access import Access
-from files import HIDDEN, VISIBLE
+from access import PATIENCE_S, Access
+from files import HIDDEN
+from framework import waiting
 from machines import Fault, Machine, Result
 from model import Backup, SavedKeys, Space
 from servers import Server
@@ -62,7 +63,9 @@ class World:
         (root / "backups").mkdir()
         (root / "safe").mkdir()
 
-        self.spaces = {name: Space(encrypted=True) for name in ("default", "etcd")}
+        self.spaces = {"default": Space(encrypted=True), "etcd": Space(True, {0}, {0})}
+        # The revision that each deleted space had reached.
+        self.last_revisions: dict[str, int] = {}
         self.last_space = "default"
         # The clients that are not revoked.
         self.clients = set(range(FIRST_CLIENTS)) - {WITNESS}
@@ -93,9 +96,10 @@ class World:
         others = sorted(self.clients - {0})
         return {self.random.choice(self.apps).client, self.random.choice(others)}
 
-    def marker(self, hidden: bool) -> str:
+    def marker(self, hidden: bool, space: str = "") -> str:
+        """A visible one names its space, because it must vanish when that space is encrypted."""
         self.counts["values"] += 1
-        return f"{HIDDEN if hidden else VISIBLE}{self.counts['values']:04}"
+        return f"{HIDDEN if hidden else files.plain_in(space)}{self.counts['values']:04}"
 
     def note_new_key(self, name: str) -> None:
         self.keyed[name] = self.time
@@ -139,3 +143,14 @@ class World:
         for folder in [*(server.home for server in self.servers), self.root / "backups"]:
             if found := files.search(folder, HIDDEN):
                 raise Fault(f"a hidden value has left its client in plain\n{found}")
+
+    def check_erased(self, name: str) -> None:
+        """No server may keep a value from the time when this space was plain."""
+
+        def leftovers() -> list[str]:
+            found = (files.search(server.folder, files.plain_in(name)) for server in self.servers)
+            return list(filter(None, found))
+
+        if not waiting.poll(lambda: not leftovers(), timeout_s=PATIENCE_S, interval_s=1):
+            raise Fault(f"the old plaintext outlives `space encrypt`\n{leftovers()}")
+        self.counts["erased spaces"] += 1
