@@ -25,7 +25,7 @@ const NEGLIGIBLE_MEMORY: u64 = 1 << 20;
 /// The messages may fill this much of a snapshot. The rest is for the application and the replies.
 const SNAPSHOT_PERCENT: u64 = 75;
 
-const ADVICE: &str = "lower retain_messages or retain_bytes in cluster.toml";
+const ADVICE: &str = "lower --retain-messages or --retain-bytes with `difato cluster change`";
 const PAGE: &str = "see \"Retention\" in docs/reference/sizing-and-ports.md";
 
 /// The most that a guest keeps for listeners.

@@ -101,5 +101,5 @@ fn s16_a_record_that_arrives_late_goes_with_the_next_checkpoint() {
     world.exchanges(2);
     assert!(holds_old_value(&world, 0));
     checkpoint(&mut world, 2);
-    assert_eq!(erase(&mut world)[..2], [false; 2]);
+    assert_eq!(erase(&mut world), [false; 3]);
 }

@@ -447,7 +447,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             self.header_changed = true;
         }
         if any {
-            self.note_jump(cut);
+            // One of the skipped records may have asked for an erasure (S16).
+            self.make_all_old();
         }
         if any && self.syncs_first {
             // The header on disk must show the jump before the old records are overwritten (R6).

@@ -51,10 +51,11 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
     }
 
-    /// The records that a jump skips may have had a request.
-    pub(super) fn note_jump(&mut self, cut: &[u64]) {
-        for (stream, cut) in self.streams.iter_mut().zip(cut) {
-            stream.erasure.old = stream.erasure.old.max(*cut);
+    /// Makes all records old that this host has, or has jumped over.
+    pub(super) fn make_all_old(&mut self) {
+        for stream in &mut self.streams {
+            stream.erasure.old = stream.erasure.old.max(stream.appended);
+            stream.erasure.is_new = false;
         }
     }
 
@@ -65,10 +66,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             return;
         }
         if self.streams.iter().any(|stream| stream.erasure.is_new) {
-            for stream in &mut self.streams {
-                stream.erasure.old = stream.erasure.old.max(stream.appended);
-                stream.erasure.is_new = false;
-            }
+            self.make_all_old();
         }
         let due = |writer: ServerId| {
             let erasure = &self.streams[writer.index()].erasure;

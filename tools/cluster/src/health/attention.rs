@@ -119,7 +119,8 @@ pub(crate) fn find(
         let what = liars::describe(alike).join("; ");
         all.push(Item::on_machines(&what, &advice, &machines, steps));
     }
-    let advice = "compare the data with what your clients know; durability `disk` prevents this";
+    let advice = "compare the data with what your clients know; `difato cluster change \
+                  --durability disk` prevents this";
     all.extend(now.loss().map(|what| Item::without_commands(&what, advice)));
     let open = without_wall(&now.walls).map(|who| format!("{who} no wall"));
     all.extend(open.map(|what| Item::without_commands(&what, SET_WALL)));

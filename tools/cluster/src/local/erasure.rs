@@ -63,7 +63,7 @@ pub async fn erase_old_values(dir: &Path) -> Result<()> {
     }
     output::eprint(
         "no new backup holds the old plaintext, but earlier ones do; hosts with daily backups drop \
-         theirs within eight days, so delete only your own copies",
+         theirs within nine days, so delete only your own copies",
     );
     Ok(())
 }
