@@ -40,10 +40,10 @@ pub(super) trait Files: Send + Sync {
     }
 
     /// Erases some of the bytes that deleted files have left, beginning at the offset `from` (S16).
-    /// Returns where to go on, or `None` at the end. A file system shows no deleted bytes, so by
-    /// default this only makes the deletions last.
+    /// Returns where to go on, or `None` at the end. The default is for a backend that shows no
+    /// deleted bytes, such as a file system.
     fn erase_deleted(&self, _from: u64) -> io::Result<Option<u64>> {
-        self.sync().map(|()| None)
+        Ok(None)
     }
 
     /// The bytes in use and the size, if the backend has a fixed one.

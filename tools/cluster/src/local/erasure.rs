@@ -13,11 +13,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use client::Client;
+use client::{Client, ClientConfig, Fallback};
 use cluster_folder::shell::quote_path;
 use coordination::level::SAFE_DEFAULTS_LEVEL;
 use coordination::{LargeRequest, Reply, Scrub};
-use coordination_client::Coordination;
 use protocol::erasure::{erase_payload, forget_payload};
 use shared_registers::cluster::{Paths, Retired};
 use shared_registers::ids::OrderNumber;
@@ -26,7 +25,7 @@ use tokio::time::{self, sleep, sleep_until};
 use crate::health::counters::Counters;
 use crate::health::{STATUS_TIMEOUT, StatusReport};
 use crate::output;
-use crate::session::{self, Operator};
+use crate::session::Operator;
 
 /// How long `f + 1` servers may take to store a snapshot of a large state.
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -43,10 +42,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Erases the old plaintext of the spaces that have been encrypted, and says on stderr where it
 /// still is. The folder must have the key of client 0.
 pub async fn erase_old_values(dir: &Path) -> Result<()> {
-    let service = Coordination::connect(dir, Some(0))?;
-    let level = service.capacity().await?.level;
-    service.close().await;
-    if level < SAFE_DEFAULTS_LEVEL {
+    let client = connect(dir)?;
+    let reply = client.invoke(LargeRequest::Capacity(None).encode()).await?;
+    client.close().await;
+    let (_, now) = Reply::decode_with_level(&reply.bytes)?;
+    if now.level < SAFE_DEFAULTS_LEVEL {
         output::eprint(&format!(
             "the old plaintext stays on the servers, and gets into new backups, until you run \
              `difato cluster finish-upgrade --dir {}`",
@@ -71,7 +71,7 @@ pub async fn erase_old_values(dir: &Path) -> Result<()> {
 /// Returns once `f + 1` servers have erased their files, with the ids of those that have not and
 /// are not retired. The service must have level 6.
 pub(crate) async fn erase(operator: &Operator, dir: &Path, patience: Duration) -> Result<Vec<u16>> {
-    let client = session::connect(dir, 0)?;
+    let client = connect(dir)?;
     let last_old_reply = scrub(&client).await?;
     let forgotten = client.broadcast(forget_payload(last_old_reply)).await?.order;
     let mut unconfirmed = erase_files(operator, &client, forgotten, patience).await?;
@@ -79,6 +79,11 @@ pub(crate) async fn erase(operator: &Operator, dir: &Path, patience: Duration) -
     let retired = Retired::load(&Paths::new(dir))?.retired;
     unconfirmed.retain(|id| !retired.iter().any(|server| server.id == *id));
     Ok(unconfirmed)
+}
+
+/// The coordination library would refuse, because the caller may be connected as client 0 already.
+fn connect(dir: &Path) -> Result<Client> {
+    Ok(Client::connect(ClientConfig::load(dir, 0)?.in_lane(Fallback::TakeOver)))
 }
 
 /// Scrubs the service's state. Returns an order number after which no reply has an old value, once
