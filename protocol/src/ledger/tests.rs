@@ -127,3 +127,22 @@ fn a_table_comes_back_from_its_parts_and_only_what_changed_is_made_anew() {
     assert!(Ledger::restore(clients + 1, counters, &before).is_err());
     assert!(Ledger::restore(clients, counters, &before[1..]).is_err());
 }
+
+#[test]
+fn s16_forgetting_spares_later_replies_and_those_of_lanes() {
+    let (mut ledger, lane) = (Ledger::new(2), FIRST_LANE + 1);
+    ledger.shares_keys = true;
+    let open = Control { token: [7; 16], window: 4 }.encode();
+    ledger.deliver_control((id(1, lane, 1), &open), Micros(0), &ClusterId([9; 32])).unwrap();
+    let requests = [id(0, 1, 1), id(1, lane, 2), id(0, 1, 2), id(1, lane, 3)];
+    for (request, bytes) in requests.into_iter().zip([SMALL_REPLY_BYTES + 1, open.len(), 8, 8]) {
+        deliver(&mut ledger, request).unwrap();
+        ledger.keep_for(ledger.sender(request), Digest::default(), vec![1; bytes].into());
+    }
+    ledger.parts();
+    ledger.forget_replies(OrderNumber(2));
+    ledger.check_invariants();
+    let has_bytes = |request| ledger.reply(request).unwrap().body.is_some();
+    assert_eq!(requests.map(has_bytes), [false, false, true, true]);
+    assert!(has_bytes(id(1, lane, 1)));
+}
