@@ -11,6 +11,7 @@ mod liars;
 mod ports;
 mod proxy;
 mod slow_link;
+pub(crate) mod tls;
 mod unfinished_upgrade;
 mod waiting;
 
@@ -35,6 +36,13 @@ fn cluster() -> Cluster {
     Builder::new(DIFATO).application("coordination").clients(16).start()
 }
 
+/// Opens the space `etcd`, for tests in which programs use the library beside a front end.
+fn shared(cluster: Cluster) -> Cluster {
+    let place = Place { dir: cluster.folder.dir.clone(), space: "etcd".into() };
+    place.command("space change etcd --client 0 --users all").run().done();
+    cluster
+}
+
 #[test]
 fn the_api_answers_as_etcd_does() {
     let scenarios = [
@@ -53,7 +61,7 @@ fn the_api_answers_as_etcd_does() {
     let cluster = cluster();
     for (index, scenario) in scenarios.into_iter().enumerate() {
         let place = Place { dir: cluster.folder.dir.clone(), space: format!("s{index}") };
-        let flags = "--client 0 --plain --users all --per-client 64MiB";
+        let flags = "--client 0 --plain --per-client 64MiB";
         place.command(&format!("space create s{index} {flags}")).run().done();
         scenario(&place.serve(""));
     }

@@ -52,9 +52,9 @@ run_checks() {
 
 a_used_space_and_a_no_change_nothing() {
     expect_failure 'no take-over' operator "$hand_back"
-    expect '' operator 'difato put --dir c --space etcd mine 1'
+    expect '' operator 'difato put --dir c --client 0 --space etcd mine 1'
     expect_failure 'is not empty' operator "$login $take_over $machines"
-    expect '' operator 'difato delete --dir c --space etcd mine'
+    expect '' operator 'difato delete --dir c --client 0 --space etcd mine'
     expect_failure 'nothing was moved' operator \
         "$login script -qec '$take_over $machines' /dev/null <<<n"
 }

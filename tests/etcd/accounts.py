@@ -60,10 +60,9 @@ class Accounts(unittest.TestCase):
             for secret in *forms, "$2a$", "$2b$", "panicked", *self.tokens:
                 self.assertNotIn(secret, log.read_text())
 
-    def new_space(self, kind="--encrypted"):
+    def new_space(self, *flags):
         name = f"{os.environ['SUITE']}-{os.getpid()}-{next(numbers)}"
-        sizes = "--bytes=16MiB", "--per-client=16MiB"
-        difato("space", "create", name, "--client=0", "--users=all", *sizes, kind)
+        difato("space", "create", name, "--client=0", "--bytes=16MiB", "--per-client=16MiB", *flags)
         self.addCleanup(difato, "space", "delete", name, "--client=0", "--yes")
         return name
 

@@ -141,7 +141,8 @@ class Load:
 
 
 def export(difato: str, folder: Path) -> None:
-    script = '"$0" client export --dir "$1/c" --id 1 | "$0" client install - --dir "$1/front"'
+    export = '"$0" client export --dir "$1/c" --id 1 --etcd'
+    script = f'{export} | "$0" client install - --dir "$1/front"'
     run("sh", "-c", script, difato, folder)
 
 

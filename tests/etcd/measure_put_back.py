@@ -47,6 +47,7 @@ def measure(difato: str, keys: int) -> dict[str, float]:
         fill(port, keys)
         run(difato, "backup", f"--dir={folder}/c", folder / "backup")
         command = [difato, "put-back", f"--dir={folder}/c", "--space=etcd", "--all", "--yes"]
+        command.append("--client=0")
         for case in "backup", "revision", "revision, deleted singly":
             before = Connection(port).ask("kv/range", count_only=True, **ALL)["header"]["revision"]
             if case.endswith("singly"):

@@ -21,7 +21,8 @@ RANGE = {"path": "/v3/kv/range", "body": '{"key": "YQ=="}'}
 class Names(Single):
     def everywhere(self, *flags):
         """Starts a front end as a container would, and returns its URL on loopback."""
-        url = self.serve("--listen=http://0.0.0.0:0", "--allow-plain-http", *flags)
+        weak = "--allow-plain-http", "--allow-anyone"
+        url = self.serve("--listen=http://0.0.0.0:0", *weak, *flags)
         return url.replace("0.0.0.0", HOST)
 
     def statuses(self, url, *hosts):

@@ -22,7 +22,8 @@ SMALL_BUDGET = "--memory-budget=128MiB"
 # An eighth of it is for streams.
 SMALL_SHARE = 16 << 20
 NO_WATCH = -1
-PLAIN = "--plain"
+# A running front end goes on in a space that is made anew with these flags.
+PLAIN = "--plain", "--users=all"
 
 
 class Watcher:
@@ -228,7 +229,7 @@ class Watches(Counting):
         self.assertIn(DENIED[1], revoked.ends[0].cancel_reason)
 
     def test_no_page_of_a_deleted_space_is_shown(self):
-        self.space = self.new_space(PLAIN)
+        self.space = self.new_space(*PLAIN)
         self.a = self.b = self.serve(self.space)
         self.root = Caller(self.a)
         watch = {**prefix(b"a/"), "start_revision": 1}
@@ -239,7 +240,7 @@ class Watches(Counting):
             self.check(watcher, watch)
             difato("space", "delete", self.space, "--client=0", "--yes")
             self.assertTrue(watcher.take().canceled)
-            difato("space", "create", self.space, "--client=0", "--users=all", PLAIN)
+            difato("space", "create", self.space, "--client=0", *PLAIN)
 
 
 @only_difato

@@ -235,6 +235,7 @@ class Moving(unittest.TestCase):
 
     def test_it_needs_the_right_and_an_empty_space_and_never_lowers_the_revision(self):
         space = self.new_space()
+        difato("space", "change", space, "--client=0", "--users=0-31")
         self.refuses(space, self.file, "needs the right administer", client=1)
         self.import_into(space, self.file)
         difato("space", "change", space, "--client=0", "--take=1-9")
@@ -262,9 +263,7 @@ class Moving(unittest.TestCase):
 
     def test_old_values_take_no_room_and_users_need_a_flag(self):
         space, etcd = f"plain-{self.version[-1]}", self.start_etcd()
-        difato(
-            "space", "create", space, "--client=0", "--plain", "--users=all", "--per-client=100KiB"
-        )
+        difato("space", "create", space, "--client=0", "--per-client=100KiB", "--plain")
         for _ in range(5):
             # This space is plain, and run.py searches the servers for values of the letter v.
             etcd.put_all([put("one", "p" * 60_000)])

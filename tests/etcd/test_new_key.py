@@ -15,16 +15,17 @@ CLIENT = 5
 
 @only_difato
 class NewKey(Accounts):
-    def begin(self, kind="--encrypted"):
+    def begin(self, *flags):
         """Starts a front end with a folder of its own."""
-        self.space = self.new_space(kind)
+        self.space = self.new_space(*flags)
         self.folder = f"{tempfile.mkdtemp()}/front"
         self.export()
         self.a = self.b = self.serve(self.space, "--dir", self.folder)
         self.root = Caller(self.a)
 
     def export(self):
-        script = f'"$DIFATO" client export --id {CLIENT} | "$DIFATO" client install - --dir "$0"'
+        export = f'"$DIFATO" client export --id {CLIENT} --etcd --serve {self.space}'
+        script = f'{export} | "$DIFATO" client install - --dir "$0"'
         run("sh", "-c", script, self.folder)
 
     def metric(self, name):

@@ -1,5 +1,6 @@
 """Users in the life of a space: plain spaces, snapshots, new keys, and ways back (A1, A10, A11)."""
 
+import os
 import tempfile
 from pathlib import Path
 
@@ -17,7 +18,7 @@ from accounts import (
     password,
 )
 from callers import PROTOCOLS, Caller, prefix
-from harness import PATIENCE_S
+from harness import HOST, PATIENCE_S
 
 PLAIN = "--plain"
 
@@ -56,8 +57,8 @@ class Policy(Accounts):
     def import_into(self, space, file, *flags, **options):
         return difato("etcd", "import", file, "--space", space, "--client=0", *flags, **options)
 
-    def reset_root(self, secret, space=None, **options):
-        words = "etcd", "reset-root", "--space", space or self.space, "--client=1"
+    def reset_root(self, secret, space=None, client=0, **options):
+        words = "etcd", "reset-root", "--space", space or self.space, f"--client={client}"
         said = difato(*words, stdin=secret, **options)
         self.assertNotIn(password(""), said)
         return said
@@ -142,24 +143,26 @@ class Policy(Accounts):
     def test_keys_that_are_put_back_without_their_users_are_refused(self):
         self.start()
         self.fill()
-        backup, space = Path(tempfile.mkdtemp(), "backup"), f"--space={self.space}"
+        backup = Path(tempfile.mkdtemp(), "backup")
+        space = f"--space={self.space}", "--client=0"
         difato("backup", backup)
         difato("space", "delete", self.space, "--client=0", "--yes")
-        difato("space", "create", self.space, "--client=0", "--users=all")
-        put_back = ("put-back", "--all", space, "--backup", backup, "--yes")
+        difato("space", "create", self.space, "--client=0")
+        put_back = ("put-back", "--all", *space, "--backup", backup, "--yes")
         self.assertIn("the backup has users of etcd", difato(*put_back, fails=True))
-        self.assertEqual(difato("get", "--all", "--count", space).strip(), "0")
+        self.assertEqual(difato("get", "--all", "--count", *space).strip(), "0")
         self.assertIn("Put back", difato(*put_back, "--allow-new-readers"))
 
     def test_keys_are_not_put_back_for_a_user_whose_role_has_grown(self):
         self.start()
         self.fill()
         self.root.Put(key=b"private", value=b"1")
-        backup, space = Path(tempfile.mkdtemp(), "backup"), f"--space={self.space}"
+        backup = Path(tempfile.mkdtemp(), "backup")
+        space = f"--space={self.space}", "--client=0"
         difato("backup", backup)
-        difato("delete", "--all", space)
+        difato("delete", "--all", *space)
         self.grant("app", "READ", key=b"private")
-        flags = (space, "--backup", backup, "--yes")
+        flags = (*space, "--backup", backup, "--yes")
         said = difato("put-back", "--all", *flags, fails=True)
         self.assertIn('user "app" could then read bytes:private', said)
         self.assertIn("Put back 1 entry", difato("put-back", "bytes:a/1", *flags))
@@ -212,12 +215,15 @@ class Policy(Accounts):
 
     def test_the_rights_of_the_space_keep_other_clients_from_resetting_root(self):
         self.start()
+        self.assertNotIn("open to all clients", self.b.log())
+        self.assertIn("client 31", self.reset_root(password("new"), client=31, fails=True))
+        difato("space", "change", self.space, "--client=0", "--users=all")
         self.login("root")
         self.assertEqual(self.b.log().count("open to all clients"), 1)
         self.a.process.close()
         self.b.process.close()
         difato("space", "change", self.space, "--client=0", "--users=0,2")
-        self.assertIn("client 1", self.reset_root(password("new"), fails=True))
+        self.assertIn("client 1", self.reset_root(password("new"), client=1, fails=True))
         difato("get", "--all", "--space", self.space, "--client=1", fails=True)
         front = self.serve(self.space, "--client=2")
         self.login("root", front).UserList()
@@ -253,31 +259,40 @@ class Policy(Accounts):
             self.root.AuthEnable()
             self.assertEqual(self.login("root").UserGet(name="root")["roles"], ["root"])
 
-    def test_require_auth_serves_no_keys_while_authentication_is_off(self):
-        def check_closed():
-            key = {"key": b"a"}
-            for method, request in [
-                *((it, key) for it in ("Range", "Put", "DeleteRange")),
-                *((it, {}) for it in ("Txn", "Snapshot", "HashKV", "UserList", "AuthEnable")),
-                ("Watch", {"create_request": key}),
-                ("Leader", {"name": b"a"}),
-                ("UserAdd", {"name": "intruder", "password": "1"}),
-            ]:
-                for caller in Caller(strict), self.root.at(strict).over("JSON"):
-                    self.assertEqual(outcome(caller.call, method, request)[0], 9, method)
-            Caller(strict).MemberList()
+    def check_closed(self, strict):
+        key = {"key": b"a"}
+        for method, request in [
+            *((name, key) for name in ("Range", "Put", "DeleteRange")),
+            *((name, {}) for name in ("Txn", "Snapshot", "HashKV", "UserList", "AuthEnable")),
+            ("Watch", {"create_request": key}),
+            ("Leader", {"name": b"a"}),
+            ("UserAdd", {"name": "intruder", "password": "1"}),
+        ]:
+            for caller in Caller(strict), self.root.at(strict).over("JSON"):
+                self.assertEqual(outcome(caller.call, method, request)[0], 9, method)
+        Caller(strict).MemberList()
 
+    def test_a_port_beyond_loopback_closes_when_authentication_is_switched_off(self):
+        self.start()
+        everywhere = "--listen=http://0.0.0.0:0", "--allow-plain-http"
+        process = self.launch(os.environ["DIFATO"], "etcd", "--space", self.space, *everywhere)
+        self.check_closes(self.connect(process.line().split()[-1].replace("0.0.0.0", HOST)))
+
+    def test_require_auth_serves_no_keys_while_authentication_is_off(self):
         self.start(enable=False)
         strict = self.serve(self.space, "--require-auth")
-        check_closed()
+        self.check_closed(strict)
         self.enable()
+        self.check_closes(strict)
+
+    def check_closes(self, strict):
         self.root.at(strict).Put(key=b"a")
         watch = self.open(self.root.at(strict), "Watch", create_request={"key": b"a"})
         watch.next()
         self.root.AuthDisable()
         self.root.Put(key=b"a")
         self.assertIsNotNone(outcome(watch.next))
-        check_closed()
+        self.check_closed(strict)
         self.assertEqual(outcome(self.login, "root", strict), NOT_ENABLED)
 
     def test_a_running_front_end_refuses_an_older_policy(self):

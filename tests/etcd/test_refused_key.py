@@ -28,12 +28,13 @@ class RefusedKey(Accounts):
         self.root = Caller(self.b)
 
     def export(self) -> None:
-        script = f'"$DIFATO" client export --id {CLIENT} | "$DIFATO" client install - --dir "$0"'
+        export = f'"$DIFATO" client export --id {CLIENT} --etcd --serve {self.space}'
+        script = f'{export} | "$DIFATO" client install - --dir "$0"'
         run("sh", "-c", script, self.folder)
 
     def rotate(self) -> None:
         """Returns when `a` has been refused for so long that it also misses its quorum."""
-        difato("client", "rotate", str(CLIENT))
+        difato("client", "rotate", str(CLIENT), "--keep-space-keys")
         until(lambda: "\netcd_server_has_leader 0" in request(self.a.url, "/metrics")[1])
 
     def restart(self) -> None:

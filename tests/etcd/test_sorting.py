@@ -144,7 +144,8 @@ class Ranges(Accounts):
 
     def test_keys_that_etcd_does_not_see_do_not_use_up_the_limit(self):
         for field in "123":
-            difato("put", "--space", self.space, f"hex:{b'k/hidden'.hex()}/{field}", "value")
+            key = f"hex:{b'k/hidden'.hex()}/{field}"
+            difato("put", "--space", self.space, "--client=0", key, "value")
         put_all(self.root, [b"k/shown"])
         answer = self.root.Range(**prefix(b"k/"), **FIRST_CREATED)
         self.assertEqual((keys(answer), answer.get("more")), ([b"k/shown"], None))

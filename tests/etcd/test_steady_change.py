@@ -123,7 +123,7 @@ class Distant(Accounts):
         with self.changing_users(admin) as await_change:
             admin.at(self.far).RoleAdd(name="distant")
             await_change()
-            words = "etcd", "reset-root", "--space", self.space, "--client=1", self.dir
+            words = "etcd", "reset-root", "--space", self.space, "--client=0", self.dir
             difato(*words, stdin=password("new"))
         self.assertIn("distant", self.login("root", secret=password("new")).RoleList()["roles"])
 

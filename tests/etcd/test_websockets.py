@@ -95,6 +95,7 @@ class WebSockets(Accounts):
                 return refusal.status_code
 
         flags = "--listen=http://0.0.0.0:0", "--allow-plain-http", "--host-whitelist=*,listed"
+        flags += ("--allow-anyone",)
         process = self.launch(os.environ["DIFATO"], "etcd", "--space", self.new_space(), *flags)
         front = self.connect(process.line().split()[-1].replace("0.0.0.0", HOST), process)
         for host in "10.0.0.5:2379", "[::1]:2379", "localhost:2379", "listed:2379":

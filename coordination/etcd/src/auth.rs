@@ -1,4 +1,4 @@
-//! etcd's users and roles (A1 to A13). They are the *policy* of an encrypted space.
+//! etcd's users and roles (A1 to A14). They are the *policy* of an encrypted space.
 //!
 //! The context of each call has a [`Permit`]. Each of its requests is checked against the policy
 //! that the front end knows, and carries that policy's stamp. The service refuses an old stamp. The

@@ -96,6 +96,9 @@ pub struct Settings {
     pub certificates_name_users: bool,
     /// Whether it refuses all calls that would need a user while authentication is off.
     pub requires_auth: bool,
+    /// It refuses the same calls under a policy whose counter is not above this one, because an
+    /// earlier run has seen authentication on.
+    pub auth_enabled_until: Option<u64>,
     /// The bytes that programs can make it hold: 2 GiB, and at least [`MIN_MEMORY_BUDGET`].
     pub memory_budget: u64,
     /// The version that it reports. Nothing else depends on it.
@@ -114,6 +117,7 @@ impl Default for Settings {
             bcrypt_cost: 10,
             certificates_name_users: false,
             requires_auth: false,
+            auth_enabled_until: None,
             memory_budget: 2 << 30,
             etcd_version: EtcdVersion::default(),
             slow_call: Duration::from_millis(300),

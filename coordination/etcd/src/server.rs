@@ -76,6 +76,7 @@ use crate::{Options, Settings, leases, locked, metrics};
 /// A front end that is running.
 pub struct Server {
     front: Arc<Front>,
+    shared: Arc<Shared>,
     tasks: JoinSet<()>,
     _helpers: HelperGuard,
 }
@@ -92,13 +93,13 @@ struct Shared {
 }
 
 impl Server {
-    /// Connects to the cluster and begins to serve. It also does so if the cluster does not answer.
+    /// Connects to the cluster and begins to serve. It does not wait for the cluster, so call
+    /// [`check_space`](Self::check_space) next.
     ///
-    /// # Errors
+    /// # Panics
     ///
-    /// If the cluster refuses the client or its use of the space, or if the cluster's last upgrade
-    /// is unfinished.
-    pub async fn start(
+    /// Outside of a tokio runtime.
+    pub fn start(
         config: Config,
         ports: Ports,
         options: Options,
@@ -128,10 +129,28 @@ impl Server {
         tasks.spawn(front.clone().call_the_roll());
         tasks.spawn(front.clone().follow_client_key());
         tasks.spawn(metrics::servers::follow(front.clone()));
-        tasks.spawn(leases::end_overdue(context.clone()));
+        tasks.spawn(leases::end_overdue(context));
         for listener in ports.listeners {
             tasks.spawn(shared.clone().accept(listener));
         }
+        if !front.coordination().has_large_replies() {
+            (front.options.warn)(
+                "max_payload_bytes in this client's cluster.toml is too low for replies of over \
+                 2 MiB; copy the servers' value and restart",
+            );
+        }
+        Ok(Server { front, shared, tasks, _helpers })
+    }
+
+    /// Returns whether the space has authentication on, or `None` if the cluster does not answer
+    /// soon.
+    ///
+    /// # Errors
+    ///
+    /// If the cluster refuses the client or its use of the space, or if the cluster's last upgrade
+    /// is unfinished.
+    pub async fn check_space(&self) -> Result<Option<bool>, Error> {
+        let front = &self.front;
         // Ordered, so that it shows whether this process can write.
         let show = Request::Space(front.options.space.clone(), SpaceRequest::Show);
         let reply = front.coordination().request_within(show, START_TIMEOUT).await;
@@ -140,20 +159,16 @@ impl Server {
             // The command reports that from `Coordination::reach`.
             Err(Error::Unanswered(ClientError::Deadline(why))) if why.no_lane.is_some() => {}
             Err(_) if front.waits_for_a_lane().await => {}
-            Err(_) => shared.warn(
+            Err(_) => self.shared.warn(
                 "the cluster does not answer yet; `difato status` shows whether it is slow or down",
             ),
             // This loads the policy, so that even an idle front end refuses an older one (A11).
-            Ok(_) if front.is_encrypted()? => drop(context.info().await),
-            Ok(_) => {}
+            Ok(_) if front.is_encrypted()? => {
+                return Ok(self.load_policy().await.then(|| self.authentication().1));
+            }
+            Ok(_) => return Ok(Some(false)),
         }
-        if !front.coordination().has_large_replies() {
-            (front.options.warn)(
-                "max_payload_bytes in this client's cluster.toml is too low for replies of over \
-                 2 MiB; copy the servers' value and restart",
-            );
-        }
-        Ok(Server { front, tasks, _helpers })
+        Ok(None)
     }
 
     /// Its connection to the cluster.
@@ -161,13 +176,26 @@ impl Server {
         self.front.coordination()
     }
 
-    /// The counter of the space's policy, and whether that has authentication on. If the cluster
-    /// does not answer, these are the last that it knows.
-    pub async fn authentication(&self) -> (u64, bool) {
+    /// Returns whether the known policy is the space's present one now.
+    async fn load_policy(&self) -> bool {
+        Context::own_work(self.front.clone()).info().await.is_ok()
+    }
+
+    /// Lets a front end without callers learn of a change of users.
+    pub async fn refresh_policy(&self) {
         if self.front.is_encrypted().unwrap_or(false) && self.front.has_quorum() {
-            let _ = Context::own_work(self.front.clone()).info().await;
+            self.load_policy().await;
         }
+    }
+
+    /// The counter of the policy that it knows, and whether that has authentication on.
+    pub fn authentication(&self) -> (u64, bool) {
         self.front.auth.state()
+    }
+
+    /// Returns once it has loaded a policy since the last call. Only one task may wait here.
+    pub async fn await_new_policy(&self) {
+        self.front.auth.replaced.notified().await;
     }
 
     /// Closes the ports, ends the streams, and answers the requests that have begun. The leases of
@@ -189,6 +217,8 @@ struct Peer {
     reach: Reach,
     address: PeerAddress,
     monitoring_only: bool,
+    /// Whether its port serves nobody while authentication is off.
+    needs_user: bool,
     /// It is only for probes and renewals.
     is_spare: bool,
     queues: ConnectionQueues,
@@ -209,7 +239,7 @@ impl Shared {
     }
 
     async fn accept(self: Arc<Self>, listener: Listener) {
-        let Listener { socket, reach, tls, monitoring_only } = listener;
+        let Listener { socket, reach, tls, monitoring_only, needs_user } = listener;
         let slots = if monitoring_only {
             ConnectionSlots::for_monitoring()
         } else {
@@ -234,6 +264,7 @@ impl Shared {
                 reach,
                 address,
                 monitoring_only,
+                needs_user,
                 is_spare: slot.is_spare,
                 queues: ConnectionQueues::default(),
                 unsent: Unsent::default(),

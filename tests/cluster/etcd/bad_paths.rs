@@ -15,7 +15,7 @@ use testing::processes::command::Running;
 use testing::processes::{Builder, Cluster, PATIENCE, Role, path, until};
 
 use super::proxy::{Proxy, Shape};
-use super::{Place, assert_reports, cluster, has};
+use super::{Place, assert_reports, cluster, has, shared};
 use crate::{DIFATO, difato};
 
 const LEASE: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ const VALUES: i64 = 100;
 const VALUE_BYTES: usize = 20_000;
 
 fn encrypted_cluster() -> Cluster {
-    Builder::new(DIFATO).application("coordination").clients(16).encrypted().start()
+    shared(Builder::new(DIFATO).application("coordination").clients(16).encrypted().start())
 }
 
 fn holder(link: &Proxy, name: &str) -> Running {
@@ -69,7 +69,7 @@ fn z7_leases_locks_and_watches_outlast_a_firewall_that_drops_their_connections()
 #[test]
 #[ignore = "a guest that other tests stall looks silent: .ci/run slow-link"]
 fn z7_servers_that_are_slow_to_order_keep_their_connections() -> Result<()> {
-    let cluster = cluster();
+    let cluster = shared(cluster());
     let link = Proxy::new(&cluster, Shape::default());
     runtime().block_on(async {
         let space = Coordination::connect(&link.dir, None)?.space("etcd").await?;
@@ -88,7 +88,7 @@ fn z7_servers_that_are_slow_to_order_keep_their_connections() -> Result<()> {
 #[test]
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_client_connects_and_writes_with_round_trips_of_six_seconds() -> Result<()> {
-    let cluster = cluster();
+    let cluster = shared(cluster());
     let link = Proxy::new(&cluster, Shape { delay: Duration::from_secs(3), ..Shape::default() });
     runtime().block_on(async {
         let config = Config::load(&link.dir, None)?.deadline(Duration::from_secs(60));

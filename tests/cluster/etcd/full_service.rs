@@ -45,8 +45,7 @@ fn a_full_service_refuses_only_what_needs_room() {
         service.space("etcd").await.unwrap()
     });
     place
-        .command("space create copy --client 0 --per-client 64MiB --max-entry-bytes 1.5MiB")
-        .args(["--plain", "--users=all"])
+        .command("space create copy --client 0 --per-client 64MiB --max-entry-bytes 1.5MiB --plain")
         .run()
         .done();
     let early = place.serve("");

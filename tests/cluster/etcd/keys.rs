@@ -53,7 +53,8 @@ pub(super) fn ranges(etcd: &Etcd) {
     etcd.refuses("kv/compaction", "'revision': 3", 11, COMPACTED);
     etcd.refuses("kv/compaction", "'revision': 9", 11, FUTURE);
 
-    let native = |line| etcd.place.command(line).args(["--space", &etcd.place.space]).run().done();
+    let flags = ["--client", "0", "--space", &etcd.place.space];
+    let native = |line| etcd.place.command(line).args(flags).run().done();
     for line in ["put text v", "put hex:63/second v", "put bytes:e v"] {
         native(line);
     }

@@ -14,7 +14,7 @@ use testing::processes::clients::runtime;
 use testing::processes::{Builder, until};
 
 use super::proxy::Proxy;
-use super::{ALL, Etcd, Place, cluster, has, items};
+use super::{ALL, Etcd, Place, cluster, has, items, shared};
 use crate::DIFATO;
 
 const VALUES: usize = 12;
@@ -41,7 +41,7 @@ fn a_front_end_carries_values_once_and_keeps_another_programs_lease() {
 
 /// Returns the bytes sent and received.
 fn through_a_front_end() -> [usize; 2] {
-    let cluster = cluster();
+    let cluster = shared(cluster());
     let link = Proxy::to(&cluster);
     let etcd = Place { dir: link.dir.clone(), space: "etcd".into() }.serve("");
     etcd.ask("lease/grant", "'ID': 7, 'TTL': 10");
@@ -69,7 +69,7 @@ fn while_renewing(etcd: &Etcd, work: impl FnOnce() + Send) {
 
 #[test]
 fn renewals_pass_a_value_that_is_stuck_and_take_a_lane_only_then() -> anyhow::Result<()> {
-    let cluster = cluster();
+    let cluster = shared(cluster());
     let link = Proxy::stalling_after(&cluster, VALUE_BYTES / 2);
     let await_lanes = |open| {
         let are_open = || cluster.counter(0, "lanes_open") == open;
@@ -104,7 +104,7 @@ fn the_library_carries_values_once_and_keeps_its_lease() {
 
 /// Returns the bytes sent, those received for a list, and those received for ordered reads.
 fn through_the_library() -> anyhow::Result<[usize; 3]> {
-    let cluster = cluster();
+    let cluster = shared(cluster());
     let link = Proxy::to(&cluster);
     runtime().block_on(async {
         let service = Coordination::connect(&link.dir, None)?;

@@ -130,7 +130,7 @@ fn metrics_socket(number: usize) -> String {
 fn serve(number: usize) -> Running {
     let socket = socket(number);
     let process = CommandLine::new("ip", ["netns", "exec", &port(number), path(&file("difato"))])
-        .args(["etcd", "--client", &number.to_string(), "--listen", &socket])
+        .args(["etcd", "--client", &number.to_string(), "--listen", &socket, "--allow-anyone"])
         .args(["--cert-file", path(&file(CERTIFICATE)), "--key-file", path(&file("front.key"))])
         .args(["--listen-metrics-urls", &format!("http://{}", metrics_socket(number))])
         .env("DIFATO_DIR", file("c"))

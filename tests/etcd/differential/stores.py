@@ -142,7 +142,7 @@ def difato(*words):
 def new_space(encrypted=True, snapshot=None):
     """Returns the name of a new space, which has what the snapshot has."""
     name = f"{os.environ['SUITE']}-{os.getpid()}-{next(SPACE_NUMBERS)}"
-    flags = ["--max-entry-bytes=1.5MiB", "--users=all", *["--plain"] * (not encrypted)]
+    flags = ["--max-entry-bytes=1.5MiB", *([] if encrypted else ["--plain"])]
     difato("space", "create", name, "--client=0", "--per-client=64MiB", *flags)
     if snapshot:
         difato("etcd", "import", snapshot, "--space", name, "--client=0")

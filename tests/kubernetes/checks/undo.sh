@@ -38,7 +38,7 @@ check_put_back() {
         must kubectl -n later delete configmap "$doomed" &&
         objects_in later >"$W/later" || return
 
-    must "$DIFATO" put-back --dir "$W/c" --backup "$W/shop.backup" --space etcd \
+    must "$DIFATO" put-back --dir "$W/c" --backup "$W/shop.backup" --space etcd --client 0 \
         --prefix bytes:/registry/ --segment shop --yes || return
     note "$(tail -1 <<<"$out")"
     must kubectl get namespace shop &&

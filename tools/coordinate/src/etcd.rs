@@ -7,11 +7,16 @@
 //! | `sources` | picks one value from flags, file and variables |
 //! | `settings` | checks the values |
 //! | `logging` | the level of the log, and which calls are slow |
-//! | `users_note` | remembers for a restore that the space had users |
 //! | `wanted_space` | compares them with the space |
+//! | `access`, `admission` | whom the front end serves, and whether the space admits the front end |
+//! | `users_note` | remembers for a restore that the space had users |
+//! | `check_access`, `units` | find the front ends that an upgrade would keep from starting |
 //! | [`import`], `export`, `reset_root`, `takeover` | the subcommands |
 
+mod access;
+mod admission;
 pub mod args;
+mod check_access;
 mod command_line;
 mod export;
 mod flags;
@@ -22,6 +27,7 @@ mod reset_root;
 mod settings;
 mod sources;
 mod takeover;
+mod units;
 mod users_note;
 mod wanted_space;
 mod yaml;
@@ -54,6 +60,7 @@ use crate::etcd::args::{EtcdArgs, Subcommands};
 use crate::etcd::limits::RELOAD_INTERVAL;
 use crate::etcd::settings::Settings;
 use crate::etcd::sources::Sources;
+use crate::etcd::users_note::UsersNote;
 
 /// How often to check for servers that lie.
 const LIARS_INTERVAL: Duration = Duration::from_secs(1);
@@ -87,9 +94,11 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     let dir = args.target.dir()?;
     cluster_tools::fit::fit_if_due(&dir).await;
     let mut config = Config::load(&dir, args.target.client)?;
-    let requirement = users_note::requirement(&dir)?;
-    settings.front.requires_auth = args.require_auth || requirement.is_some();
-    settings.notes.extend(requirement);
+    let space = &space_of(args)?;
+    let history = history_id(&Cluster::load(&Paths::new(&dir))?)?;
+    let mut users_note = UsersNote::new(&dir, space, &history, args.require_auth);
+    access::apply(args, env::var_os(access::ALLOW_ANYONE).as_deref(), &mut settings)?;
+    users_note.apply(&mut settings)?;
     settings.front.memory_budget = args.memory_budget.unwrap_or_else(|| machine_memory() / 2);
     settings.front.etcd_version = args.etcd_version.unwrap_or_default();
     settings.ports.allows_plain_http = args.allow_plain_http;
@@ -97,20 +106,18 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     let ports = open_ports(&mut settings)?;
     let (urls, metrics_urls) = (texts(ports.addresses()), texts(ports.monitoring_addresses()));
     let tls = ports.tls();
-    let space = &space_of(args)?;
-    let options = Options {
-        space: space.clone(),
-        cluster_id: history_id(&Cluster::load(&Paths::new(&dir))?)?,
-        warn: output::eprint_nonblocking,
-    };
+    let options =
+        Options { space: space.clone(), cluster_id: history, warn: output::eprint_nonblocking };
     config.transport = config.transport.with_full_window();
     let mut interrupt = Interrupt::new()?;
     let start = async {
         takeover::await_release(&dir, args.target.client, space).await?;
-        anyhow::Ok(Server::start(config, ports, options, settings.front.clone()).await?)
+        let server = Server::start(config, ports, options, settings.front.clone())?;
+        let has_auth = admission::check_space(&server, &dir, space).await?;
+        anyhow::Ok((server, has_auth))
     };
-    let server = tokio::select! {
-        server = start => server?,
+    let (server, has_auth) = tokio::select! {
+        started = start => started?,
         () = interrupt.wait() => return Ok(()),
     };
     let client = server.coordination().client_id();
@@ -120,6 +127,12 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
             "--require-auth needs an encrypted space; first run `difato space encrypt {space} \
              --client 0`"
         )));
+    }
+    if has_auth == Some(false)
+        && let Some(address) = access::open_address(&settings)
+    {
+        server.stop().await;
+        return Err(access::refusal(address, space));
     }
     settings.notes.iter().for_each(|note| output::eprint_nonblocking(note));
     let line = ready_line::format(space, client, &urls);
@@ -132,20 +145,27 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
         output::eprint_nonblocking(&format!("cannot tell systemd that it is ready: {why}"));
     }
     let advise = async {
+        if has_auth.is_none() {
+            admission::catch_up(&server, &dir, space).await;
+        }
         let advice = settings.space.advice(&server.coordination().space_unchecked(space)).await;
         advice.iter().for_each(|line| output::eprint_nonblocking(line));
         pending().await
     };
     tokio::select! {
         () = advise => {}
-        () = users_note::follow(&server, &dir, space) => {}
+        () = users_note.follow(&server) => {}
         () = reload_certificates(tls, &mut hangup) => {}
         () = outages::report_with(async || server.coordination().reach().await.ok(), &dir) => {}
         () = report_liars(server.coordination()) => {}
         () = interrupt.wait() => {}
     }
+    let stop = async {
+        users_note.finish(&server).await;
+        server.stop().await;
+    };
     tokio::select! {
-        () = server.stop() => {}
+        () = stop => {}
         () = interrupt.wait() => {}
     }
     Ok(())
@@ -161,6 +181,7 @@ fn allow_all_files() {
 async fn run_subcommand(args: &EtcdArgs, command: &Subcommands) -> Result<()> {
     let flag = args.flags.0.first().map(|(flag, _)| flag.name);
     let flag = flag.or(args.require_auth.then_some("require-auth"));
+    let flag = flag.or(args.allow_anyone.then_some("allow-anyone"));
     let flag = flag.or(args.allow_plain_http.then_some("allow-plain-http"));
     let flag = flag.or(args.memory_budget.map(|_| "memory-budget"));
     let flag = flag.or(args.etcd_version.map(|_| "etcd-version"));
@@ -168,18 +189,21 @@ async fn run_subcommand(args: &EtcdArgs, command: &Subcommands) -> Result<()> {
         |what: &str, flag| Err(bad_input(format!("{what} takes no --{flag}; leave it out")));
     match (command, flag) {
         (Subcommands::Moving(_), Some(flag)) => refuse("an import", flag),
-        (Subcommands::Machines(_) | Subcommands::Export(_), Some(flag)) => {
-            refuse("this command", flag)
-        }
+        (Subcommands::ResetRoot { .. }, Some(flag)) => refuse("reset-root", flag),
+        (_, Some(flag)) => refuse("this command", flag),
         (Subcommands::Machines(command), None) => {
             takeover::run(&args.target, &space_of(args)?, command)
         }
         (Subcommands::Export(export), None) => export::run(&args.target, &space_of(args)?, export),
-        (Subcommands::ResetRoot, Some(flag)) => refuse("reset-root", flag),
         (Subcommands::Moving(import::EtcdCommand::Import(import)), None) => {
             import::run(&args.target, &space_of(args)?, import).await
         }
-        (Subcommands::ResetRoot, None) => reset_root::run(&args.target, &space_of(args)?).await,
+        (Subcommands::ResetRoot { enable_auth }, None) => {
+            reset_root::run(&args.target, &space_of(args)?, *enable_auth).await
+        }
+        (Subcommands::CheckAccess { settings }, None) => {
+            check_access::run(settings.as_deref(), args.target.json).await
+        }
     }
 }
 
@@ -217,13 +241,6 @@ fn open_ports(settings: &mut Settings) -> Result<Ports> {
     if ports.has_public_plain_port() {
         let warning = "a port beyond loopback has no TLS, so whoever can listen on that network \
                        sees keys, values and passwords, and can change them";
-        settings.notes.push(warning.into());
-    }
-    let is_open = ports.is_public() && !settings.front.requires_auth;
-    let checks_certificates = settings.tls.as_ref().is_some_and(|files| files.trusted.is_some());
-    if is_open && (!checks_certificates || ports.has_public_plain_port()) {
-        let warning = "everyone who reaches the port can use the space while authentication is \
-                       off; give --require-auth, or --trusted-ca-file to require client certificates";
         settings.notes.push(warning.into());
     }
     Ok(ports)

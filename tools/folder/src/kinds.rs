@@ -71,6 +71,7 @@ const KINDS: &[(&str, &[Rule])] = &[
     ("weak-settings.toml",       &[]),
     ("served-space",             &[]),
     ("etcd-users.toml",          &[]),
+    ("seen-users.toml",          &[]),
     ("programs/*",               &[Executable, InServerBundle]),
     ("retired.toml",             &[InServerBundle, EndsAtSwitch]),
     ("keys/host-#.key",          &[Secret, InServerBundle, EndsAtSwitch, Saved, Offline]),

@@ -72,6 +72,7 @@ pub mod restart;
 pub mod retired;
 pub mod revived_keys;
 pub mod saved_keys;
+pub mod seen_users;
 pub mod served_space;
 pub mod server_bundle;
 pub mod server_settings;

@@ -14,6 +14,7 @@ use coordination_client::raw::{Guard, PolicyFreeze, Stamp};
 use coordination_client::{Error, Space};
 use futures_util::future::BoxFuture;
 use prometheus_client::metrics::counter::Counter;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
@@ -106,6 +107,8 @@ type Confirmation = (Instant, Result<SpaceInfo>);
 pub(crate) struct Auth {
     /// At first that of a space without a policy. If there is one, the first request finds out.
     current: Mutex<Arc<Loaded>>,
+    /// Notified when `current` is replaced.
+    pub(crate) replaced: Notify,
     /// Locked while the policy is loaded. It has the freeze that refused requests share.
     loading: tokio::sync::Mutex<Weak<PolicyFreeze>>,
     last_confirmation: tokio::sync::Mutex<Option<Confirmation>>,
@@ -125,6 +128,7 @@ impl Auth {
         let none = Loaded::new(space, Stamp::of(&[]), policy, key, &HashMap::new());
         Auth {
             current: Mutex::new(Arc::new(none)),
+            replaced: Notify::new(),
             loading: Default::default(),
             last_confirmation: Default::default(),
             changing: Default::default(),
@@ -246,6 +250,7 @@ impl Context {
             });
         }
         *locked(&self.front.auth.current) = Arc::new(new);
+        self.front.auth.replaced.notify_one();
         self.front.hub.wake_all();
         Ok(())
     }

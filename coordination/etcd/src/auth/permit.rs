@@ -20,7 +20,7 @@ use crate::access_log::Denial;
 use crate::context::Context;
 use crate::errors::{
     AUTHENTICATION_REQUIRED, DENIED, INVALID_TOKEN, NO_USER_NAME, Result, TOO_MANY_RANGES,
-    USER_NOT_FOUND, failed, require,
+    UNGUARDED_PORT, USER_NOT_FOUND, USERS_ARE_GONE, failed, require,
 };
 use crate::front::Front;
 use crate::keys::Keys;
@@ -37,6 +37,8 @@ const RANGE_HEAD_BYTES: usize = 8;
 pub(crate) struct Caller {
     claim: Claim,
     address: Option<PeerAddress>,
+    /// Whether only users keep strangers out of the port at which it calls (A14).
+    needs_user: bool,
 }
 
 #[derive(Clone, Default)]
@@ -65,7 +67,7 @@ impl Caller {
     pub(crate) fn new(token: Option<&[u8]>, common_name: Option<&Arc<str>>) -> Caller {
         let Some(text) = token else {
             let claim = common_name.cloned().map_or(Claim::Nobody, Claim::Certificate);
-            return Caller { claim, address: None };
+            return Caller { claim, ..Caller::default() };
         };
         let token = Token::parse(text.strip_prefix(b"Bearer ").unwrap_or(text));
         let claim = token.map_or(Claim::MalformedToken, |token| {
@@ -76,11 +78,15 @@ impl Caller {
                 proven_salt: OnceLock::new(),
             }))
         });
-        Caller { claim, address: None }
+        Caller { claim, ..Caller::default() }
     }
 
     pub(crate) fn at(self, address: PeerAddress) -> Caller {
         Caller { address: Some(address), ..self }
+    }
+
+    pub(crate) fn needing_user(self, needs_user: bool) -> Caller {
+        Caller { needs_user, ..self }
     }
 
     pub(super) fn source(&self) -> Source {
@@ -203,8 +209,17 @@ impl Permit {
                 require(account.is_root || account.has(need), DENIED)?;
                 (!account.is_root).then(|| account.clone())
             }
-            _ => require(!front.settings.requires_auth, AUTHENTICATION_REQUIRED).map(|()| None)?,
+            _ => self.check_without_users(front, loaded).map(|()| None)?,
         })
+    }
+
+    /// Judges a call under a policy that has authentication off. Changes of users are refused like
+    /// all other calls, because a stranger could otherwise make itself root (A11, A14).
+    fn check_without_users(&self, front: &Front, loaded: &Loaded) -> Result<()> {
+        require(!front.settings.requires_auth, AUTHENTICATION_REQUIRED)?;
+        let enabled_until = front.settings.auth_enabled_until;
+        require(enabled_until.is_none_or(|seen| loaded.policy.counter > seen), USERS_ARE_GONE)?;
+        require(!self.caller.needs_user, UNGUARDED_PORT)
     }
 }
 

@@ -30,8 +30,13 @@ fn invalid(why: Status) -> UsersError {
 }
 
 /// Gives the user `root` this password and its role, and makes it if it is missing. Its tokens
-/// end. Returns whether authentication is on. This blocks while it hashes the password.
-pub async fn reset_root(space: &Space, password: &str) -> Result<bool, UsersError> {
+/// end. With `enables_auth`, the same change switches authentication on. Returns whether
+/// authentication is on. This blocks while it hashes the password.
+pub async fn reset_root(
+    space: &Space,
+    password: &str,
+    enables_auth: bool,
+) -> Result<bool, UsersError> {
     let cost = Settings::default().bcrypt_cost;
     let hash = passwords::hash(password.as_bytes(), cost).map_err(invalid)?;
     space.await_policy_freezes().await?;
@@ -43,9 +48,12 @@ pub async fn reset_root(space: &Space, password: &str) -> Result<bool, UsersErro
         let old = Policy::from_stored(&stored).map_err(invalid)?;
         let mut new = old.clone();
         new.reset_root(hash.clone()).map_err(invalid)?;
+        if enables_auth {
+            new.enable().map_err(invalid)?;
+        }
         match space.replace_policy(stamp, &new.into_stored(&old).map_err(invalid)?).await {
             Err(Error::OldPolicy) => freezes.push(space.freeze_policy(began.elapsed()).await?),
-            replaced => return Ok(replaced.map(|_| old.is_enabled)?),
+            replaced => return Ok(replaced.map(|_| old.is_enabled || enables_auth)?),
         }
     }
     Err(UsersError::Invalid("the users keep changing; stop the program that changes them".into()))

@@ -39,8 +39,8 @@ fn only_the_listed_places_skip_the_check_of_a_caller() {
         "auth/loaded.rs",    // The confirmation that calls share.
         "elections.rs",      // The deletion of a candidate that has given up.
         "front.rs",          // The usage, for monitoring.
-        "server.rs",         // The start, and the probe.
-        "server.rs",         // Whether it has users, for the note in its folder.
+        "server.rs",         // The probe.
+        "server.rs",         // Whether the space has users.
         "server/routing.rs", // The health checks.
         "watch/hub.rs",      // The follower.
         "watch/scans.rs",    // The scans that watches share.

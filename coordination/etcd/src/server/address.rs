@@ -1,7 +1,7 @@
 //! Addresses as people write them: a port, a host, both, a URL, or the URL of a Unix socket.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
 const DEFAULT_HOST: &str = "127.0.0.1";
@@ -31,6 +31,14 @@ impl Address {
             return Some(Err("expected the path of a socket, as in unix:///run/etcd.sock"));
         }
         Some(Ok(Address { secure, host: path.into(), port: 0, is_socket: true }))
+    }
+
+    /// Whether other machines may reach a port with this address. A name that cannot be resolved
+    /// counts as such an address.
+    pub fn is_beyond_loopback(&self) -> bool {
+        let is_loopback = |one: SocketAddr| one.ip().to_canonical().is_loopback();
+        let resolve = || (&self.host[..], self.port).to_socket_addrs();
+        !self.is_socket && !resolve().is_ok_and(|mut all| all.all(is_loopback))
     }
 
     pub(super) fn is_wildcard(&self) -> bool {

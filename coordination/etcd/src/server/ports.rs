@@ -1,5 +1,5 @@
 //! Addresses go in, and open ports come out. By default, only a port on loopback, or one for
-//! monitoring, may be without TLS.
+//! monitoring, may be without TLS, or serve callers of whom it knows nothing (A14).
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -35,6 +35,22 @@ pub struct PortSettings {
     pub tls: TlsPolicy,
     /// Whether programs may connect without TLS beyond loopback.
     pub allows_plain_http: bool,
+    /// Whether a port beyond loopback serves callers without a certificate while authentication is
+    /// off.
+    pub allows_anyone: bool,
+}
+
+impl PortSettings {
+    /// The first address for programs that serves nobody while authentication is off.
+    pub fn first_needing_users(&self, files: Option<&TlsFiles>) -> Option<&Address> {
+        let has_authority = files.is_some_and(|files| files.trusted.is_some());
+        let checks_certificates =
+            |address: &Address| has_authority && address.secure != Some(false);
+        let mut for_programs = self.listen.iter().chain(&self.unlisted);
+        for_programs.find(|address| {
+            !self.allows_anyone && !checks_certificates(address) && address.is_beyond_loopback()
+        })
+    }
 }
 
 /// The open ports of a front end.
@@ -46,9 +62,11 @@ pub struct Ports {
     monitoring: Vec<Address>,
     tls: Option<Arc<Tls>>,
     warnings: Vec<String>,
-    public: bool,
     public_plain: bool,
     allows_plain_http: bool,
+    allows_anyone: bool,
+    /// Whether the ports with TLS admit only programs with a certificate.
+    checks_certificates: bool,
 }
 
 /// One open socket.
@@ -57,6 +75,8 @@ pub(super) struct Listener {
     pub(super) reach: Reach,
     pub(super) tls: Option<Arc<Tls>>,
     pub(super) monitoring_only: bool,
+    /// Whether it serves nobody while authentication is off.
+    pub(super) needs_user: bool,
 }
 
 /// The addresses of a front end. Each says whether it uses TLS.
@@ -78,6 +98,8 @@ impl Ports {
         let mut ports = Ports {
             member_name: settings.name.clone(),
             allows_plain_http: settings.allows_plain_http,
+            allows_anyone: settings.allows_anyone,
+            checks_certificates: files.is_some_and(|files| files.trusted.is_some()),
             ..Ports::default()
         };
         if let Some(files) = files {
@@ -138,7 +160,8 @@ impl Ports {
         if address.is_socket {
             let socket = Socket::on_path(address.host.as_ref());
             let socket = socket.map_err(|why| format!("{why}; change {flag}"))?;
-            self.listeners.push(Listener { socket, reach: Reach::Socket, tls, monitoring_only });
+            let (reach, needs_user) = (Reach::Socket, false);
+            self.listeners.push(Listener { socket, reach, tls, monitoring_only, needs_user });
             return Ok(0);
         }
         let all = (&address.host[..], address.port).to_socket_addrs();
@@ -150,7 +173,7 @@ impl Ports {
                  http://, or on a network that you trust, give --allow-plain-http")?;
         }
         self.public_plain |= public && tls.is_none();
-        self.public |= public;
+        let is_guarded = tls.is_some() && self.checks_certificates;
         let mut bound = Err(io::Error::from(ErrorKind::AddrNotAvailable));
         for one in all {
             let port = *bound.as_ref().unwrap_or(&address.port);
@@ -160,7 +183,14 @@ impl Ports {
                     let is_loopback = one.ip().to_canonical().is_loopback();
                     let reach = if is_loopback { Reach::Loopback } else { Reach::Network };
                     let tls = tls.clone();
-                    self.listeners.push(Listener { socket, reach, tls, monitoring_only });
+                    let needs_user = !is_loopback && !is_guarded && !self.allows_anyone;
+                    self.listeners.push(Listener {
+                        socket,
+                        reach,
+                        tls,
+                        monitoring_only,
+                        needs_user,
+                    });
                 }
                 Err(why) if why.kind() == ErrorKind::AddrInUse => {
                     Err(format!(
@@ -183,12 +213,7 @@ impl Ports {
         &self.monitoring
     }
 
-    /// Whether any port for programs is open beyond loopback.
-    pub fn is_public(&self) -> bool {
-        self.public
-    }
-
-    /// Whether one of those has no TLS.
+    /// Whether a port for programs beyond loopback has no TLS.
     pub fn has_public_plain_port(&self) -> bool {
         self.public_plain
     }

@@ -126,7 +126,7 @@ impl Shared {
         let is_grpc = format == Format::Protobuf;
         // As in etcd, a certificate names the user only in gRPC.
         let caller = Caller::new(token.or(authorization), peer.user.as_ref().filter(|_| is_grpc));
-        let caller = caller.at(peer.address);
+        let caller = caller.at(peer.address).needing_user(peer.needs_user);
         record.caller.get_or_init(|| caller.clone());
         let is_urgent = URGENT.contains(&path);
         // Go's client gives up a watch at `no leader`, but with a refused key it must try again.

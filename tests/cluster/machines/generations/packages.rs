@@ -226,3 +226,22 @@ fn no_package_is_installed_until_the_last_upgrade_is_known_to_be_finished() {
         fleet.is_refused(&format!("difato {command}"), 1, &["too few servers say"]);
     }
 }
+
+#[test]
+fn one_open_front_end_keeps_the_package_from_all() {
+    let fleet = Fleet::awaiting_package();
+    let with_front_end = r#"
+        [ "$1" = show ] || exec "$SITE/bin/systemctl" "$@"
+        [ "$3" = '*.service' ] || exec echo 0
+        echo "ExecStart={ argv[]=difato etcd --dir $SITE/c --client 0 --listen 192.0.2.1 ; }"
+        echo "EnvironmentFiles=$SITE/etcd.conf (ignore_errors=yes)"
+        echo Id=difato-etcd.service; echo ActiveState=active
+    "#;
+    let words = ["difato-etcd.service lets anyone", "--allow-anyone", "DIFATO_ALLOW_ANYONE=true"];
+    fleet.write_program("$M2.bin/systemctl", with_front_end);
+    fleet.all_refuse(&[UPGRADE], &words);
+    fleet.run("mv $M2.bin a.bin");
+    fleet.all_refuse(&[UPGRADE, UPDATE], &words);
+    fleet.run(&format!("echo DIFATO_ALLOW_ANYONE=true >etcd.conf; difato {UPDATE} --dir c"));
+    assert!(fleet.have_package("a"));
+}

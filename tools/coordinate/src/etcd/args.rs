@@ -1,5 +1,7 @@
 //! The arguments of `difato etcd`. The flags that etcd also has keep etcd's names.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 use cluster_tools::units::size;
 use coordination_etcd::{EtcdVersion, MIN_MEMORY_BUDGET};
@@ -9,9 +11,9 @@ pub use super::command_line::with_two_dashes;
 use crate::args::Target;
 
 const ACCESS: &str = "\
-Until `etcdctl auth enable`, whoever can connect has this client's rights in the space. Beyond
-loopback, TLS is required unless you give --allow-plain-http. The front end stores nothing: run
-several, which may share a key. See docs/reference/etcd.md.
+On loopback, every account has this client's rights in the space until `etcdctl auth enable`. Beyond
+loopback, a front end needs TLS, and either etcd's users or --trusted-ca-file. It stores no data:
+run several, which may share a key. See docs/reference/etcd.md.
 
 It takes all flags and ETCD_ variables of etcd 3.4 to 3.7, and names those that have no meaning
 here. See docs/reference/etcd-settings.md.";
@@ -28,9 +30,13 @@ pub struct EtcdArgs {
     #[arg(long, value_name = "NAME", overrides_with = "space", display_order = 102)]
     #[arg(global = true)]
     pub(crate) space: Option<String>,
-    /// Serve no keys while etcd's authentication is off, as it may be after a restore.
+    /// Serve no keys while etcd's authentication is off, even on loopback or with a certificate.
     #[arg(long, overrides_with = "require_auth", display_order = 50)]
     pub(crate) require_auth: bool,
+    /// Let anyone who reaches a port beyond loopback use all keys, while etcd's authentication is
+    /// off. DIFATO_ALLOW_ANYONE=true does the same.
+    #[arg(long, overrides_with = "allow_anyone", display_order = 50)]
+    pub(crate) allow_anyone: bool,
     /// Serve other machines without TLS. Whoever can listen on the network then sees and can change
     /// keys, values and passwords.
     #[arg(long, overrides_with = "allow_plain_http", display_order = 50)]
@@ -64,5 +70,18 @@ pub(crate) enum Subcommands {
     ///
     /// It makes the user and its role if they are missing. It needs no password, only the space's
     /// key and the right `take`. `difato space change --users` says which clients have that.
-    ResetRoot,
+    ResetRoot {
+        /// Also switch authentication on. This needs no front end.
+        #[arg(long)]
+        enable_auth: bool,
+    },
+    /// Fail if a front end of this machine is open to anyone, but lacks --allow-anyone.
+    ///
+    /// Run it as root before an upgrade. It checks the settings with which each systemd unit of
+    /// `difato etcd` would start next, and changes nothing.
+    CheckAccess {
+        /// The file that will replace /etc/difato/etcd.conf.
+        #[arg(long, value_name = "FILE")]
+        settings: Option<PathBuf>,
+    },
 }

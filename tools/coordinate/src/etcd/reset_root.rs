@@ -14,16 +14,18 @@ use zeroize::Zeroizing;
 use super::limits::MAX_PASSWORD_LINE_BYTES;
 use crate::args::Target;
 
-pub(super) async fn run(target: &Target, space: &str) -> Result<()> {
+pub(super) async fn run(target: &Target, space: &str, enables_auth: bool) -> Result<()> {
     let line = if io::stdin().is_terminal() { ask("new password of root: ") } else { first_line() };
     let line = Zeroizing::new(line?);
     let password = password(&line)?;
     let reset = target.connected(async |service| {
-        reset_root(&service.space_unchecked(space), &password).await.map_err(explain)
+        reset_root(&service.space_unchecked(space), &password, enables_auth).await.map_err(explain)
     });
     let is_enabled = reset.await?;
     output::print(&if target.json {
         json!({"space": space, "user": "root", "auth_enabled": is_enabled}).to_string()
+    } else if enables_auth {
+        format!("user root of space {space} has the new password, and authentication is on")
     } else if is_enabled {
         format!("user root of space {space} has the new password")
     } else {

@@ -63,11 +63,7 @@ impl Given {
     }
 
     pub(super) fn boolean(&self) -> Result<bool> {
-        match &self.text().to_ascii_lowercase()[..] {
-            "1" | "t" | "true" | "y" | "yes" | "on" => Ok(true),
-            "0" | "f" | "false" | "n" | "no" | "off" => Ok(false),
-            _ => Err(self.invalid("expected true or false")),
-        }
+        boolean(&self.text()).ok_or_else(|| self.invalid("expected true or false"))
     }
 
     /// The error repeats the value, so it is not for settings that can hold a secret.
@@ -221,6 +217,15 @@ impl Sources {
         let unknown = line("these are no settings of etcd, and are ignored", &self.unknown);
         let empty = line("these security flags are empty, and are ignored", &self.empty);
         [ignored, unknown, empty].into_iter().flatten().collect()
+    }
+}
+
+/// Takes the spellings of Go and of YAML.
+pub(super) fn boolean(text: &str) -> Option<bool> {
+    match &text.to_ascii_lowercase()[..] {
+        "1" | "t" | "true" | "y" | "yes" | "on" => Some(true),
+        "0" | "f" | "false" | "n" | "no" | "off" => Some(false),
+        _ => None,
     }
 }
 

@@ -11,7 +11,7 @@ use super::forms::{self, Opened};
 use super::{ADMIN_KEY, Note, SavedKeys, admin_key_in};
 use crate::bundle::LABEL;
 use crate::state::read_whole;
-use crate::{LockedFolder, folder};
+use crate::{LockedFolder, folder, seen_users};
 
 /// Unpacked saved keys look like a cluster's folder too, but they have a label.
 fn is_clusters_folder(path: &Path) -> bool {
@@ -45,6 +45,7 @@ impl SavedKeys {
         {
             new.write_keys(&new.paths.dir().join(ADMIN_KEY), bytes)?;
         }
+        seen_users::copy_notes(&old, &new.paths)?;
         // A restore saves no key, so the old note stays true.
         if Note::path(&old).exists() {
             folder::write(&new.paths, &Note::path(&new.paths), &read_whole(&Note::path(&old))?)?;

@@ -46,8 +46,14 @@
           when: difato_comparison is changed # noqa: no-handler
           changed_when: false
 
-        - name: Check that the new release will read the machine's files
+        # The role difato_etcd replaces etcd.conf, so the check gets the settings that it will write.
+        - name: Check that the new release will read the machine's files, and start its front end
+          environment:
+            NEXT_ETCD_CONF: "{{ '/dev/stdin' if difato_etcd_client is defined else '' }}"
           ansible.builtin.shell:
+            stdin: >-
+              {{ lookup('ansible.builtin.template', role_path ~ '/../difato_etcd/templates/etcd.conf.j2')
+                 if difato_etcd_client is defined else '' }}
             cmd: |
               sh -c {{ lookup('ansible.builtin.file', 'check-files.sh') | quote }} sh 1 \
                   {{ difato_server_deb }} {{ difato_unit_dirs | join(' ') }}

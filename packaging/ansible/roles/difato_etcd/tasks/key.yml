@@ -1,11 +1,12 @@
 ---
 # The bundle holds the keys of the client and of encrypted spaces.
 # So these tasks log nothing, and the last task reports a failure.
-- name: Export the client
+- name: Admit the client to its space, and export it
   ansible.builtin.shell:
     cmd: >-
       set -o pipefail;
       difato client export --dir {{ difato_dir | quote }} --id {{ difato_etcd_client | int }}
+      --etcd --serve={{ difato_etcd_served | quote }}
       {{ '--spaces=' ~ (difato_etcd_spaces | join(',') | quote) if difato_etcd_spaces is defined else '' }}
       | base64
     executable: /bin/bash

@@ -1,7 +1,8 @@
 # shellcheck shell=sh
 # Succeeds if the program in a package will read this machine's folders, which are the remaining
 # arguments. That program gives the verdict itself, from a temporary copy, so no key has to leave
-# the machine. `package` is a file, or - for stdin. Ansible runs this script too, with a file.
+# the machine. It must also start the machine's front ends. `package` is a file, or - for stdin.
+# Ansible runs this script too, with a file. It may name the next etcd.conf in NEXT_ETCD_CONF.
 set -eu
 exit_refused=$1 package=$2
 shift 2
@@ -48,10 +49,16 @@ done
 # A front end may also read a file of etcd's settings. Release 0.7.0 skipped its bytes that are not
 # UTF-8. The running process shows which file that is, whichever setting has named it.
 pid=$(systemctl show --value --property MainPID difato-etcd 2>/dev/null) || exit 0
-[ -e "/proc/$pid/cmdline" ] || exit 0
-settings=$(cat "/proc/$pid/environ" "/proc/$pid/cmdline" | tr '\0' '\n' |
+settings=$(cat "/proc/$pid/environ" "/proc/$pid/cmdline" 2>/dev/null | tr '\0' '\n' |
     sed -En '/^--?config-file$/{n;p}; s/^(--?config-file|ETCD_CONFIG_FILE)=//p' | tail -n 1)
 if [ -f "$settings" ] && ! iconv -f UTF-8 -t UTF-8 "$settings" >/dev/null 2>&1; then
     refuse "the new release would not read $settings, the settings of its front end; save that" \
         "file as UTF-8"
 fi
+
+# Release 0.7.0 let a front end serve anyone. The exit code 2 says that one does so here.
+said=$("$program" etcd check-access ${NEXT_ETCD_CONF:+--settings "$NEXT_ETCD_CONF"} 2>&1) || {
+    [ $? -ne 2 ] || refuse "${said#difato: }"
+    echo "it keeps its packages: ${said#difato: }" >&2
+    exit 1
+}

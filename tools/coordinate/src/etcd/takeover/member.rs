@@ -160,6 +160,11 @@ pub(crate) fn has_plain_http(found: &Found) -> bool {
     variables::has_plain_http(&Effective::recorded(found))
 }
 
+/// The member's URLs beyond loopback at which it has asked programs for no certificate.
+pub(crate) fn unguarded_urls(found: &Found) -> Vec<String> {
+    variables::unguarded_urls(&Effective::recorded(found))
+}
+
 /// Fails if etcd has ended since its latest start. The error has the end of its log.
 pub(crate) fn check_not_failed(found: &Found) -> Result<()> {
     match &found.starter {

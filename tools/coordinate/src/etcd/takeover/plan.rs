@@ -7,7 +7,7 @@ use indicatif::HumanBytes;
 
 use super::agent::MAX_SILENCE;
 use super::data::Rehearsal;
-use super::member::election_timeout;
+use super::member::{election_timeout, unguarded_urls};
 use super::record::Record;
 use super::types::{Found, Starter};
 use crate::etcd::limits::{DEADLINE_FACTOR, LEAST_PAUSE_DEADLINE};
@@ -62,6 +62,7 @@ pub(super) fn take_over(
     }
     lines.push("Each machine gets a client id, and only these ids may use the space.".into());
     lines.push("etcd is stopped and disabled, and its data is kept.".into());
+    lines.extend(about_open_ports(record));
     let mut notes = data.notes.clone();
     for (machine, found) in &record.members {
         let all_have = |it| record.members.iter().all(|(_, other)| other.warnings.contains(it));
@@ -93,6 +94,22 @@ pub(super) fn take_over(
     Ok(Plan::new(lines, pause, deadline))
 }
 
+/// The line for an etcd that serves other machines without users or client certificates (A14).
+pub(super) fn about_open_ports(record: &Record) -> Option<String> {
+    let open = record.members.iter().filter_map(|(machine, found)| {
+        let urls = unguarded_urls(found);
+        (!urls.is_empty()).then(|| format!("{machine} ({})", urls.join(",")))
+    });
+    let open: Vec<String> = open.collect();
+    (!record.has_auth && !open.is_empty()).then(|| {
+        format!(
+            "warning: etcd asks for no user and no certificate on {}, so these front ends get \
+             --allow-anyone; whoever can connect may use all keys until `etcdctl auth enable`",
+            open.join(", ")
+        )
+    })
+}
+
 fn has_extensive_metrics(found: &Found) -> bool {
     found.settings.iter().any(|(name, value)| name == "metrics" && value.trim() == "extensive")
 }
@@ -118,6 +135,7 @@ pub(super) fn from_files(
         "Otherwise its contents are replaced with those of the files.".to_owned(),
         "The clients that could use the space before the hand-back can do so again.".to_owned(),
     ]);
+    lines.extend(about_open_ports(record));
     lines.extend(data.notes.iter().map(|note| format!("note: {note}")));
     Plan::new(lines, data.pause + TO_FRONT_ENDS, deadline)
 }

@@ -115,7 +115,7 @@ impl Destination {
         format!("`difato space delete {name} --client 0 --dir {}`", quote_path(&self.dir))
     }
 
-    /// The rights of the space, which is created closed if it is missing.
+    /// The rights of the space, which is created closed and encrypted if it is missing.
     pub(super) fn rights_or_new(&self) -> Result<Rights> {
         if let Some(info) = self.info_if_any()? {
             return Ok(Rights::of(info.options));

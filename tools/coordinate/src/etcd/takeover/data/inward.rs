@@ -54,7 +54,8 @@ pub(crate) fn rehearse(members: &[impl Machine], to: &Destination) -> Result<Reh
     let dir = quote_path(&to.dir);
     let leases = spool()?;
     let survey: Survey = call(source, Call::Survey, Some(&leases))?;
-    if survey.users + survey.roles > 0 && !to.space.is_encrypted()? {
+    // The take-over creates a missing space encrypted.
+    if survey.users + survey.roles > 0 && !to.space.is_encrypted()? && to.info_if_any()?.is_some() {
         return Err(bad_input(format!(
             "etcd has users or roles, which need an encrypted space; first run `difato space \
              encrypt {} --client 0 --dir {dir}`",

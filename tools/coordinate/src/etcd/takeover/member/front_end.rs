@@ -5,11 +5,13 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
+use cluster_folder::Folder;
 use cluster_tools::error::bad_input;
 
 use super::effective::Effective;
 use super::system::{self, Properties, command, run, systemctl};
 use super::{journal, variables};
+use crate::etcd::access::ALLOW_ANYONE;
 use crate::etcd::takeover::types::{FRONT_END_DIR, Found, FrontEnd};
 
 const UNIT: &str = "difato-etcd.service";
@@ -49,12 +51,15 @@ pub(super) fn overriding(text: &str) -> Option<&str> {
     let mut words = lines.flat_map(|line| line.split([' ', '\t', '=', '"', '\'']));
     words.find(|word| {
         let is_flag = word.starts_with('-') && *word != "--memory-budget";
-        is_flag || word.starts_with("ETCD_") || *word == "DIFATO_CLIENT"
+        is_flag || word.starts_with("ETCD_") || ["DIFATO_CLIENT", ALLOW_ANYONE].contains(word)
     })
 }
 
 pub(super) fn set_up(found: &Found, front_end: &FrontEnd) -> Result<()> {
     check_cluster_answers()?;
+    // The space gets etcd's present users. If etcd has lost its users since a hand-back, the note
+    // of the earlier ones would keep the front end from serving after the switch (A11).
+    Folder::lock(Path::new(FRONT_END_DIR))?.forget_seen_users(&front_end.space)?;
     let settings = Effective::recorded(found);
     let has_tls = settings.get("cert-file").is_some();
     let mut drop_in = String::from("# Written by `difato etcd take-over`.\n[Unit]\n");

@@ -1,10 +1,14 @@
 //! `tests/deploy/etcd-units` tests the steps that need systemd.
 
+use std::path::Path;
+
 use super::effective::Effective;
 use super::{front_end, variables};
+use crate::etcd::takeover::plan;
+use crate::etcd::takeover::record::Record;
 use crate::etcd::takeover::types::{Found, FrontEnd, Starter};
 
-pub(super) fn found(data_dir: &std::path::Path) -> Found {
+pub(super) fn found(data_dir: &Path) -> Found {
     Found {
         starter: Starter::Unit("etcd.service".into()),
         name: "a".into(),
@@ -113,6 +117,32 @@ fn the_front_end_gets_copies_and_keeps_its_flags() {
     );
     assert!(text.contains(r#"ORIGINAL_KEY_FILE="/a\"\\b""#), "{text}");
     assert!(text.contains(r#"ETCD_KEY_FILE="/run/difato-etcd-certificates/key.pem""#), "{text}");
+}
+
+#[test]
+fn a14_only_the_front_end_of_an_open_etcd_allows_anyone_and_the_plan_says_so() {
+    let authority = "--trusted-ca-file /ca";
+    for (flags, has_auth, is_open) in [
+        ("--listen-client-urls https://10.0.0.1:2379".to_owned(), false, true),
+        ("--listen-client-urls https://10.0.0.1:2379".to_owned(), true, false),
+        ("--listen-client-http-urls http://[::]:2381".to_owned(), false, true),
+        ("--listen-metrics-urls http://0.0.0.0:2381".to_owned(), false, false),
+        (format!("--listen-client-urls https://0.0.0.0:2379 {authority}"), false, false),
+        (
+            format!("--listen-client-urls https://[::1]:2379,http://0.0.0.0:2479 {authority}"),
+            false,
+            true,
+        ),
+    ] {
+        let settings = read(&flags, "").unwrap().into_pairs();
+        let member = Found { settings, ..found(Path::new("/data")) };
+        let members = vec![("a".into(), member.clone())];
+        let record = Record { members, has_auth, ..Record::default() };
+        let text = variables::text(&Effective::recorded(&member), &record.front_end());
+        assert_eq!(text.contains("DIFATO_ALLOW_ANYONE=\"true\"\n"), is_open, "{flags}: {text}");
+        let line = plan::about_open_ports(&record).unwrap_or_default();
+        assert_eq!(line.contains("--allow-anyone"), is_open, "{flags}: {line}");
+    }
 }
 
 #[test]

@@ -10,6 +10,7 @@ use coordination_etcd::{Address, EtcdVersion, Ports};
 
 use super::certificates::{self, ORIGINAL};
 use super::effective::{Effective, LISTENERS, variable};
+use crate::etcd::access::ALLOW_ANYONE;
 use crate::etcd::flags::{self, Meaning};
 use crate::etcd::settings::Settings;
 use crate::etcd::sources::Sources;
@@ -59,6 +60,10 @@ pub(super) fn text(settings: &Effective, front_end: &FrontEnd) -> String {
         words.push(format!("--etcd-version={version}"));
     }
     let mut text = HEADER.to_string() + &line("TAKEN_OVER_ARGS", &words.join(" "));
+    // The variable stands for the flag, at which release 0.7.0 would not start after a downgrade.
+    if !front_end.requires_auth && !unguarded_urls(settings).is_empty() {
+        text += &line(ALLOW_ANYONE, "true");
+    }
     for (name, value) in passed(settings) {
         if certificates::FLAGS.contains(&name) {
             text += &line(&variable(ORIGINAL, name), &value);
@@ -106,8 +111,7 @@ pub(super) fn check(settings: &Effective, allows_plain_http: bool) -> Result<Vec
             notes.push(format!(
                 "As with etcd, {url} has no TLS. Whoever can listen on that network sees all keys, \
                  values and passwords that pass, and can change them, although the space may be \
-                 encrypted. Unless etcd's authentication is on, whoever can connect may use all \
-                 keys."
+                 encrypted."
             ));
         }
     }
@@ -122,6 +126,18 @@ pub(super) fn check(settings: &Effective, allows_plain_http: bool) -> Result<Vec
 pub(super) fn has_plain_http(settings: &Effective) -> bool {
     let for_clients = LISTENERS.into_iter().filter(|name| *name != "listen-metrics-urls");
     for_clients.flat_map(|name| settings.urls(name)).any(|url| is_exposed(&url))
+}
+
+/// The URLs beyond loopback at which etcd asks programs for no certificate.
+pub(super) fn unguarded_urls(settings: &Effective) -> Vec<String> {
+    let has_authority = settings.get("trusted-ca-file").is_some();
+    let is_unguarded = |url: &String| {
+        let checks_certificates = has_authority && url.starts_with("https://");
+        !checks_certificates
+            && url.parse().is_ok_and(|address: Address| address.is_beyond_loopback())
+    };
+    let for_clients = LISTENERS.into_iter().filter(|name| *name != "listen-metrics-urls");
+    for_clients.flat_map(|name| settings.urls(name)).filter(is_unguarded).collect()
 }
 
 fn is_exposed(url: &str) -> bool {

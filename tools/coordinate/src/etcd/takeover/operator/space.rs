@@ -36,6 +36,8 @@ impl RealWorld<'_> {
     /// the plan. Only a take-over from files may still need what the space holds.
     pub(super) fn begin_take_over(&self, route: Route, record: &mut Record) -> Result<()> {
         let (cluster, package) = (self.cluster, self.options.package.as_deref());
+        // A missing space gets its key first, so that the set-up brings that key to the machines.
+        cluster.rights_or_new()?;
         let listed = Machines::load(&Paths::new(&cluster.dir))?;
         let clients = self.options.machines.iter().map(|machine| {
             cluster.check_interrupt()?;

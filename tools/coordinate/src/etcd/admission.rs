@@ -1,0 +1,103 @@
+//! Gets the front end's client into its space, which admits only those who need it.
+//!
+//! In a folder with client 0's key, starting a front end shows that the operator wants one. So that
+//! front end admits itself. It never overrules rights that somebody has chosen, as a hand-back does
+//! when it closes the space. The service checks that condition together with the change.
+
+use std::path::Path;
+
+use anyhow::Result;
+use cluster_folder::shell::{quote, quote_path};
+use cluster_tools::error::bad_input;
+use cluster_tools::output;
+use coordination_client::admin::{ETCD_SPACE, SpaceOptions, Who};
+use coordination_client::calls::persist;
+use coordination_client::{Coordination, Error, Refusal};
+use coordination_etcd::Server;
+use shared_registers::cluster::Paths;
+use shared_registers::ids::ClientId;
+use tokio::time::timeout;
+
+use crate::UNREACHED_CLOSE;
+
+/// [`Server::check_space`] for a front end that may have to be admitted first.
+pub(super) async fn check_space(server: &Server, dir: &Path, space: &str) -> Result<Option<bool>> {
+    match server.check_space().await {
+        Err(Error::Refused(Refusal::Denied { client, .. })) => {
+            admit(dir, space, client).await?;
+            Ok(server.check_space().await?)
+        }
+        checked => Ok(checked?),
+    }
+}
+
+/// Does the same once a cluster answers that was down at the start.
+pub(super) async fn catch_up(server: &Server, dir: &Path, space: &str) {
+    let own = server.coordination().space_unchecked(space);
+    if let Err(Error::Refused(Refusal::Denied { client, .. })) = persist(|| own.info()).await
+        && let Err(why) = admit(dir, space, client).await
+    {
+        output::eprint_nonblocking(&format!("all calls fail, because {why:#}"));
+    }
+}
+
+async fn admit(dir: &Path, name: &str, client: u32) -> Result<()> {
+    let refuse = |advice: String| {
+        Err(bad_input(format!("the space {name} does not admit client {client}; {advice}")))
+    };
+    if !Paths::new(dir).client_keys(ClientId(0)).exists() {
+        let serve = match name {
+            ETCD_SPACE => String::new(),
+            other => format!(" --serve {}", quote(other)),
+        };
+        return refuse(format!(
+            "in the operator's folder, run `difato client setup MACHINE --etcd{serve}`, or `difato \
+             client export --id {client} --etcd{serve}` and install that here"
+        ));
+    }
+    let operator = Coordination::connect(dir, Some(0))?;
+    let space = operator.space_unchecked(name);
+    let chosen_rights = persist(|| async {
+        if space.admit_if_unchanged(client).await? {
+            return Ok(None);
+        }
+        Ok(Some(space.info().await?.options))
+    });
+    let chosen_rights = chosen_rights.await;
+    let _ = timeout(UNREACHED_CLOSE, operator.close()).await;
+    let Some(options) = chosen_rights? else {
+        output::eprint_nonblocking(&format!("the space {name} now admits client {client}"));
+        return Ok(());
+    };
+    let command = format!(
+        "`difato space change {} --dir {} --client 0 {}`",
+        quote(name),
+        quote_path(dir),
+        flags_admitting(&options, client)
+    );
+    // etcd and a front end must never both take writes.
+    if options.take == Who::NOBODY {
+        return refuse(format!(
+            "a hand-back may have closed it, so only if no etcd serves its data, run {command}"
+        ));
+    }
+    refuse(format!("to admit it, run {command}"))
+}
+
+/// The flags of `difato space change` that add the client to the present rights.
+fn flags_admitting(options: &SpaceOptions, client: u32) -> String {
+    let with_client = |right: &Who| match right {
+        Who::All => "all".to_owned(),
+        Who::Only(others) => {
+            let mut ids = others.clone();
+            ids.insert(client);
+            ids.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
+        }
+    };
+    let [read, add, take] = [&options.read, &options.add, &options.take].map(with_client);
+    if read == add && add == take {
+        format!("--users {read}")
+    } else {
+        format!("--read {read} --add {add} --take {take}")
+    }
+}
