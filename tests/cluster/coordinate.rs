@@ -70,6 +70,11 @@ impl Shell {
         Shell { dir: self.dir.clone(), space: space.into() }
     }
 
+    /// Lets all clients use the space `etcd`, which at first admits only client 0.
+    fn open_etcd(&self) {
+        self.ok("space change etcd --users all --client 0");
+    }
+
     fn with_variables(&self, command: CommandLine) -> CommandLine {
         command.env("DIFATO_DIR", &self.dir).env("DIFATO_SPACE", &self.space).env("DIFATO", DIFATO)
     }

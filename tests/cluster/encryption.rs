@@ -96,6 +96,11 @@ impl User {
         assert_sentence(&self.command(line).run(), parts);
     }
 
+    /// Lets all clients use the space `etcd`, which at first admits only client 0.
+    fn open_etcd(&self) {
+        self.ok("space change etcd --users all --client 0");
+    }
+
     fn key_file(&self, space: &str) -> PathBuf {
         key_file::path(&Paths::new(&self.dir), space)
     }
@@ -146,6 +151,7 @@ fn the_first_spaces_and_new_ones_hide_their_values_unless_they_are_plain() {
     let created = user.command("space create team/a --users all --client 0").run();
     assert!(created.stderr.contains("keys/spaces/team+a.key, and no backup has it"), "{created}");
     user.ok("space create open --users all --plain --client 0");
+    user.open_etcd();
     for space in ["default", "etcd", "team/a"] {
         user.ok(&format!("put --space {space} a-visible-key {PASSWORD}"));
         assert_eq!(user.ok(&format!("get --space {space} a-visible-key")), PASSWORD);

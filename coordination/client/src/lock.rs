@@ -3,6 +3,7 @@
 //! The holder of the lock `NAME` has the leased entry `["lock", NAME]`. Each holder of the
 //! semaphore has `["lock", NAME, number]`. Each kind tests for the other.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
@@ -27,7 +28,16 @@ impl Space {
     /// Waits for the lock with this name, in order of arrival.
     pub fn lock(&self, name: &str) -> LockBuilder {
         let (space, key, value) = (self.clone(), lock_key(name), Bytes::new());
-        LockBuilder { space, key, value, holders: None, ttl: None, lease: None, timeout: None }
+        LockBuilder {
+            space,
+            key,
+            value,
+            holders: None,
+            ttl: None,
+            lease: None,
+            timeout: None,
+            on_sent: None,
+        }
     }
 }
 
@@ -43,6 +53,7 @@ pub struct LockBuilder {
     ttl: Option<Duration>,
     lease: Option<Lease>,
     timeout: Option<Duration>,
+    on_sent: Option<Arc<dyn Fn() + Send + Sync>>,
 }
 
 impl LockBuilder {
@@ -76,6 +87,13 @@ impl LockBuilder {
     /// gets its [answer time](crate::Coordination::answer_time) to grant a free lock.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
+        self
+    }
+
+    /// Calls `hook` each time that the request to join the queue has been sent. The requests that
+    /// this connection sends from then on are executed after it. The hook must not block.
+    pub fn on_sent(mut self, hook: impl Fn() + Send + Sync + 'static) -> Self {
+        self.on_sent = Some(Arc::new(hook));
         self
     }
 
@@ -157,7 +175,11 @@ impl LockBuilder {
             let batch = self.batch(&lease);
             let space = self.space.pinned()?;
             let end = match self.persist(|| space.check_plain_wait(&batch)).await {
-                Ok(()) => Waiting::begin(&space, &lease, batch, Box::new(undo))?.end().await,
+                Ok(()) => {
+                    let mut waiting = Waiting::begin(&space, &lease, batch, Box::new(undo))?;
+                    self.on_sent.iter().for_each(|hook| hook());
+                    waiting.end().await
+                }
                 Err(error) => WaitEnd::Failed(error),
             };
             let has_waited = matches!(end, WaitEnd::RanAfterWait(_));

@@ -1,8 +1,8 @@
 //! Reading entries: one key, or a range in pages of one revision.
 
 use crate::{
-    Entry, Error, Found, Get, Key, KeyId, Outcome, Pages, Range, Result, Revision, SecretValue,
-    Space,
+    Entry, Error, Found, Get, Key, KeyId, Outcome, Pages, Range, Refusal, Result, Revision,
+    SecretValue, Space,
 };
 
 impl Space {
@@ -139,7 +139,12 @@ impl ListBuilder {
         if self.pages.is_none() {
             self.key = self.space.own_key_id();
         }
-        let done = self.space.run_identified(self.get.clone().into()).await?;
+        let done = self.space.run_identified(self.get.clone().into()).await;
+        let is_too_old = matches!(done, Err(Error::Refused(Refusal::TooOld { .. })));
+        if is_too_old && self.is_space_replaced().await {
+            return Err(Error::SpaceReplaced(self.space.name().into()));
+        }
+        let done = done?;
         let (now, page, space) = expect!(done, (now, Outcome::Get(page), it) => (now, page, it))?;
         if self.pages.as_ref().is_some_and(|pages| pages.are_of_another(space)) {
             let key = self.space.own_key_id();
@@ -153,6 +158,21 @@ impl ListBuilder {
             self.pages = Some(Pages::new(self.space.clone(), space, &page.entries));
         }
         Ok((*self.get.revision.get_or_insert(now), page))
+    }
+
+    /// A space that is created again begins above its old revisions, so it refuses the next page as
+    /// too old. Only a read of its present state shows that it is another space.
+    async fn is_space_replaced(&mut self) -> bool {
+        // A conversion also replaces the space, but by a copy under a new key.
+        if self.pages.is_none() || self.space.own_key_id() != self.key {
+            return false;
+        }
+        let probe = Get { limit: Some(1), keys_only: true, ..Get::new(Range::ALL) };
+        // Boxed, so that it does not enlarge the future of every read.
+        let Ok((_, _, space)) = Box::pin(self.space.run_identified(probe.into())).await else {
+            return false;
+        };
+        self.pages.as_ref().is_some_and(|pages| pages.are_of_another(space))
     }
 
     async fn run(mut self) -> Result<Listing> {

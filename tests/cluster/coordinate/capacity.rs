@@ -33,6 +33,7 @@ fn the_capacity_follows_the_operator_and_the_spaces_within_the_guests_limits() {
     let mib = || shell.json("settings")["capacity_bytes"].as_u64().unwrap() >> 20;
     let says = |line: &str, words| assert_ended(&shell.command(line).run(), 0, words);
     await_status(&shell, "servers 0, 1, 2 are too small for a capacity of 1024MiB");
+    shell.open_etcd();
     put_mebibytes(&shell, (0..26).chain(0..12));
     shell.fails("settings --capacity 40MiB", 2, "client 0");
     shell.fails("settings --client 0 --capacity 32MiB", 2, "of data need a capacity");
@@ -63,6 +64,7 @@ fn a_restore_keeps_the_first_settings_and_no_guest_starts_with_others() {
     let _permit = Permit::wait();
     let folder = builder().capacity("100000001").init();
     let (running, shell) = (up(&folder), shell(&folder));
+    shell.open_etcd();
     shell.ok("put k v");
     interrupt(running);
     // It has no snapshot, so its requests are replayed on the first state.

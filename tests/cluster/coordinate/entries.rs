@@ -46,6 +46,7 @@ fn a_key_of_etcd_that_is_typed_as_it_is_gets_a_hint() {
     let cluster = builder().start();
     let (default, other) = (Shell::new(&cluster), Shell::new(&cluster).create("pg", ""));
     let etcd = Shell { space: "etcd".into(), ..Shell::new(&cluster) };
+    etcd.open_etcd();
     let stderr = |shell: &Shell, line: &str| shell.command(line).run().stderr;
     for shell in [&etcd, &other] {
         assert_eq!(stderr(shell, "put bytes:/x 1") + &stderr(shell, "get --prefix /y"), "");

@@ -31,6 +31,7 @@ fn a_new_cluster_has_large_limits_and_so_has_its_restored_backup() {
     let _permit = Permit::wait();
     let folder = builder().init();
     let (running, etcd) = (up(&folder), shell(&folder, "etcd"));
+    etcd.open_etcd();
     let shown = etcd.json("space show etcd");
     let sizes = ["bytes", "history_bytes", "max_entry_bytes"].map(|it| &shown[it]);
     assert_eq!(json!(sizes), json!([2u64 << 30, 2u64 << 30, 3 << 19]));

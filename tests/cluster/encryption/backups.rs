@@ -44,6 +44,7 @@ fn a_restored_space_is_blocked_until_its_key_is_back_and_an_older_one_needs_the_
     let mut cluster = builder().start();
     let user = User::of(&cluster);
     user.ok("space create was-plain --users all --plain --client 0");
+    user.open_etcd();
     for space in ["default", "etcd", "was-plain"] {
         user.ok(&format!("put k in-{space} --space {space}"));
     }

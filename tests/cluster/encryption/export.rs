@@ -11,6 +11,7 @@ use super::{PASSWORD, User, assert_sentence, builder, holds};
 fn a_backup_and_the_saved_keys_give_a_snapshot_without_a_cluster_or_a_folder() {
     let mut cluster = builder().start();
     let user = User::of(&cluster);
+    user.open_etcd();
     user.script(&format!(
         "difato cluster save-keys old.keys; difato space encrypt etcd --client 0
          export DIFATO_SPACE=etcd
@@ -65,6 +66,7 @@ fn a_backup_and_the_saved_keys_give_a_snapshot_without_a_cluster_or_a_folder() {
     assert!(holds(&file, PASSWORD) && !holds(&file, "for-few"));
 
     next_user.ok(&format!("etcd import {} --client 0", user.file("etcd.db")));
+    next_user.open_etcd();
     assert_eq!(entries(&next_user), expected);
     assert_eq!(next_user.json("space show etcd")["revision"], said["revision"]);
 }

@@ -26,6 +26,7 @@ fn a_bad_key_file_gets_one_sentence_and_sends_no_value() {
     let cluster = builder().start();
     let operator = User::of(&cluster);
     operator.ok("put k stored");
+    operator.open_etcd();
     let app = operator.export_to("app", "--id 3");
     let (file, key) = (app.key_file("default"), app.key_text("default"));
     let good = fs::read_to_string(&file).unwrap();

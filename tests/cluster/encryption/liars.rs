@@ -159,6 +159,7 @@ fn a_client_refuses_what_all_servers_forge_and_sends_them_no_plaintext() {
     let cluster = builder().guest(liar).start();
     let user = User::of(&cluster);
     let put = |space: &str, key: &str| user.ok(&format!("put {key} {PASSWORD} --space {space}"));
+    user.open_etcd();
     put("default", "honest");
     assert_eq!(user.ok("get honest"), PASSWORD);
     for (space, key) in [("default", "copied"), ("etcd", "honest")] {

@@ -78,6 +78,7 @@ fn l7_a_burst_of_takes_returns_every_large_entry() {
     let value = |number: i64| vec![number as u8; 1_000_000];
     let cluster = builder().start();
     let user = User::of(&cluster);
+    user.open_etcd();
     runtime().block_on(async {
         let spaces = [1, 2].map(|id| user.connect(id).space_unchecked("etcd"));
         for number in 0..ENTRIES {

@@ -304,6 +304,7 @@ fn a_segment_selects_keys_under_many_prefixes_and_they_return_in_the_order_of_th
 fn bad_input_gets_one_sentence_before_anything_changes() {
     let (cluster, other) = (builder().start(), builder().f(0).start());
     let (user, stranger) = (User::of(&cluster), User::of(&other));
+    user.open_etcd();
     stranger.script("difato put k v; difato backup monday; difato cluster save-keys keys").done();
     user.script(
         "difato put k v; difato put bytes:/a v --space etcd; difato backup monday
@@ -344,6 +345,7 @@ fn too_little_room_is_refused_and_the_advice_makes_enough() {
     let cluster = builder().capacity("32MiB").start();
     let user = User::of(&cluster);
     user.ok("space change default --client 0 --per-client 64MiB");
+    user.open_etcd();
     user.fill(300, 10_000);
     user.script(
         "difato backup monday; difato delete --all

@@ -5,6 +5,7 @@
 
 pub mod args;
 
+use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fs};
 
@@ -132,10 +133,13 @@ impl<'a> Contender<'a> {
     /// Waits under a new lease. Closing the connection ends it.
     async fn queue(&self) -> Result<Lock, Error> {
         let lease = self.space.lease(self.ttl).await?;
+        let sent = Arc::new(Notify::new());
+        let signal = sent.clone();
+        let request = self.request.clone().lease(&lease).on_sent(move || signal.notify_one());
         let lock = tokio::select! {
             biased;
-            lock = self.request.clone().lease(&lease) => lock?,
-            never = self.report_wait(lease.id()) => never,
+            lock = request => lock?,
+            never = self.report_wait(lease.id(), &sent) => never,
         };
         self.with_time_left(lock).await
     }
@@ -170,7 +174,9 @@ impl<'a> Contender<'a> {
 
     /// Says who holds the lock. Never returns. Its read follows the wait, so a command that
     /// starts after the report is behind this one in the queue.
-    async fn report_wait<T>(&self, own: LeaseId) -> T {
+    async fn report_wait<T>(&self, own: LeaseId, sent: &Notify) -> T {
+        // In a plain space, the wait leaves only after the servers have confirmed that space.
+        sent.notified().await;
         sleep(REPORT_AFTER).await;
         if let Ok(holders) = persist(|| self.holders()).await
             && !self.args.quiet
