@@ -54,13 +54,18 @@ pub(crate) fn rehearse(members: &[impl Machine], to: &Destination) -> Result<Reh
     let dir = quote_path(&to.dir);
     let leases = spool()?;
     let survey: Survey = call(source, Call::Survey, Some(&leases))?;
+    let mut notes = notes(source.found(), &survey);
     // The take-over creates a missing space encrypted.
-    if survey.users + survey.roles > 0 && !to.space.is_encrypted()? && to.info_if_any()?.is_some() {
-        return Err(bad_input(format!(
-            "etcd has users or roles, which need an encrypted space; first run `difato space \
-             encrypt {} --client 0 --dir {dir}`",
-            quote(to.space.name()),
-        )));
+    if !to.space.is_encrypted()? && to.info_if_any()?.is_some() {
+        let name = quote(to.space.name());
+        let encrypt = format!("first run `difato space encrypt {name} --client 0 --dir {dir}`");
+        if survey.users + survey.roles > 0 {
+            let why = "etcd has users or roles, which need an encrypted space";
+            return Err(bad_input(format!("{why}; {encrypt}")));
+        }
+        notes.push(format!(
+            "The space is plain, so the servers can read etcd's values. To hide them, {encrypt}."
+        ));
     }
     let reading_back = Duration::from_secs_f64(survey.live_bytes as f64 / READ_BACK_BYTES_PER_S);
     Ok(Rehearsal {
@@ -70,7 +75,7 @@ pub(crate) fn rehearse(members: &[impl Machine], to: &Destination) -> Result<Reh
         lease_ttls: leases_in(&leases)?.iter().map(|lease| lease.ttl_s).collect(),
         has_patroni: survey.has_patroni,
         pause: survey.hashing + reading_back,
-        notes: notes(source.found(), &survey),
+        notes,
         wanted: WantedSpace::of(|name| setting(source.found(), name)),
     })
 }

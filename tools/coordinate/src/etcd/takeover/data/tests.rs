@@ -425,6 +425,7 @@ fn what_does_not_fit_is_refused_before_the_pause() {
     etcd.members[0].settings = settings.map(|(name, value)| (name.into(), value.into())).into();
     let rehearsal = plan(&etcd, to);
     assert!(rehearsal.notes[0].contains("--max-request-bytes is 10.00 MiB"));
+    assert!(rehearsal.notes.last().unwrap().contains("The space is plain"));
     for _ in 0..2 {
         copy(&etcd.members, to).unwrap();
         to.clear().unwrap();
