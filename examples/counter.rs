@@ -28,6 +28,11 @@ impl Counter {
 }
 
 impl Application for Counter {
+    /// The numbers are no secret, so every client may follow them with `difato listen`.
+    fn order_is_public(&self) -> bool {
+        true
+    }
+
     fn application_name(&self) -> &str {
         "counter"
     }

@@ -52,12 +52,13 @@ pub(crate) fn run_guard(args: GuardArgs) -> Result<()> {
     if let Some(parent) = args.supervised_by {
         exit_with_parent(parent, Signal::SIGTERM)?;
     }
-    let GuardArgs { dir, id, rejuvenate, command, .. } = args;
+    let GuardArgs { dir, id, rejuvenate, no_sandbox, command, .. } = args;
     let mut log = |level, line: &str| match level {
         guard::Level::Info => tracing::info!("{line}"),
         guard::Level::Warn => tracing::warn!("{line}"),
     };
-    Ok(guard::run(&guard::Options { dir, id, rejuvenate, command }, stderr, &mut log)?)
+    let options = guard::Options { dir, id, rejuvenate, no_sandbox, command };
+    Ok(guard::run(&options, stderr, &mut log)?)
 }
 
 /// Runs the hidden `difato guarded`, with which a guard starts a process.

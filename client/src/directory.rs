@@ -47,7 +47,7 @@ pub fn load(paths: &Paths) -> Result<Directory, ConfigError> {
 pub fn check_present(paths: &Paths) -> Result<(), ConfigError> {
     let path = path(paths);
     // A marker file remembers that the folder has had a `clients.toml`.
-    if path.exists() || !paths.had("clients").exists() {
+    if path.exists() || !paths.clients_mark().exists() {
         return Ok(());
     }
     Err(ConfigError(format!(

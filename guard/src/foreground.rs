@@ -19,7 +19,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::{env, io, thread};
 
-use shared_registers::cluster::{Cluster, ConfigError, Paths, Wall};
+use shared_registers::cluster::{Cluster, ConfigError, Paths, ServerSettings, Wall};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -28,15 +28,14 @@ use crate::launch::Launch;
 use crate::limits::{GUEST_STOP, HOST_STOP, POLL_INTERVAL};
 use crate::machine::{INSTALLED_IMAGE, Machine, check_kvm};
 use crate::process::terminate;
+use crate::program_note::{self, ProgramCheck};
 use crate::sandbox::{Sandbox, check_kernel};
 use crate::server::{Exit, Role, Server};
 use crate::settings::{Settings, only_server};
 use crate::{Level, Log, Options};
 
-/// The warning for `--guest` in a cluster that names no program.
-const UNNAMED_PROGRAM: &str = "this cluster does not name the program of --guest, so another \
-    version could undo answered requests; upgrade all hosts, and run `difato cluster change \
-    --guest PROGRAM` once";
+/// The file name of the script that runs a guest in a virtual machine.
+const MACHINE_SCRIPT: &str = "run-guest";
 
 /// Guards a guest until SIGTERM or SIGINT. The guest's standard error goes to `stderr`.
 ///
@@ -48,6 +47,7 @@ pub fn run(options: &Options, stderr: OwnedFd, log: &mut Log<'_>) -> Result<(), 
     let (me, _) = cluster.server(options.id)?;
     let guest = Launch::new(options.command.clone(), [share(io::stdout())?, stderr]);
     let mut server = Server::new((&paths, &cluster, me), None, guest, options.rejuvenate)?;
+    check_wall(options, &paths)?;
     let mut has_run = false;
     serve(&mut server, &mut Stop::new(None)?, log, |_, exits| {
         // Code 127 means that the command could not be run, but only at the first exit. Later, the
@@ -63,6 +63,23 @@ pub fn run(options: &Options, stderr: OwnedFd, log: &mut Log<'_>) -> Result<(), 
     Ok(())
 }
 
+/// Fails unless the guard's command has a wall, or the operator has done without one (W8). This
+/// guard puts no wall around its command.
+fn check_wall(options: &Options, paths: &Paths) -> Result<(), ConfigError> {
+    let program = Path::new(&options.command[0]);
+    if options.no_sandbox
+        || program.ends_with(MACHINE_SCRIPT)
+        || ServerSettings::load(paths)?.wall == Some(Wall::None)
+    {
+        return Ok(());
+    }
+    Err(ConfigError(format!(
+        "{} is not vm/{MACHINE_SCRIPT}, so the guest may have no wall, and could read its host's \
+         keys; use `difato server run`, or give --no-sandbox to run that command as it is",
+        program.display()
+    )))
+}
+
 /// The options of `difato server run`.
 #[derive(Default)]
 #[non_exhaustive]
@@ -74,6 +91,8 @@ pub struct ServerOptions {
     /// The program of a user's application, in place of the built-in guest. It is ignored if the
     /// cluster names its program.
     pub guest: Option<PathBuf>,
+    /// Whether the guest may run another program than the server's data was made with (J11).
+    pub replay: bool,
     /// What replaces the settings in `server.toml`.
     pub settings: Settings,
 }
@@ -129,10 +148,12 @@ fn run_generation(
     let flags = ["--dir".into(), dir.clone(), "--id".into(), id.clone().into()];
     let [host, built_in] = programs.each_ref().map(|program| [&program[..], &flags].concat());
     let own = own_program(options, &cluster, log)?;
+    let mut check = ProgramCheck::new(&paths, &cluster, me, own.as_deref());
     let guest = own.map_or(built_in, |own| vec![own.into(), dir, id.into()]);
     let output = || Ok::<_, GuardError>([share(stderr)?, share(stderr)?]);
     let host = Launch::new(host, output()?);
     let mut guest = Launch::new(guest, output()?);
+    guest.check = Some(check.clone());
     let label = |sandbox| Sandbox { label: format!("guest {me}: "), ..sandbox };
     guest.sandbox = settings.sandbox(&paths, &cluster, me).map(label);
     let mut wall = "without a wall";
@@ -147,7 +168,11 @@ fn run_generation(
         check_kvm()?;
         wall = "in a virtual machine";
     }
-    settings.keep_wall(&paths, me)?;
+    if options.replay {
+        program_note::forget(&paths, me)?;
+    }
+    // Each start of the guest repeats this, but then the host agent would have run for nothing.
+    check.run()?;
     let mut is_ready = false;
     serve(&mut server, stop, log, |(server, log), exits| {
         // An exit code before the server is ready means that it cannot start. Later exits may be an
@@ -180,12 +205,7 @@ fn own_program(
     cluster: &Cluster,
     log: &mut Log<'_>,
 ) -> Result<Option<PathBuf>, ConfigError> {
-    let Some(digest) = cluster.program() else {
-        if options.guest.is_some() {
-            log(Level::Warn, UNNAMED_PROGRAM);
-        }
-        return Ok(options.guest.clone());
-    };
+    let Some(digest) = cluster.program() else { return Ok(options.guest.as_deref().map(find)) };
     // A flag that is left over from before the cluster named its program must not stop the server.
     if options.guest.is_some() {
         log(Level::Warn, "--guest is ignored, because cluster.toml names the program; remove it");
@@ -196,6 +216,13 @@ fn own_program(
         return Err(ConfigError(format!("{why}; copy it from programs/ in the operator's folder")));
     }
     Ok(Some(path))
+}
+
+/// Looks a name without a slash up in `PATH`, so that the guard checks the file that it runs.
+fn find(program: &Path) -> PathBuf {
+    let search = env::var_os("PATH").filter(|_| program.parent() == Some(Path::new("")));
+    let mut places = search.iter().flat_map(env::split_paths).map(|dir| dir.join(program));
+    places.find(|path| path.is_file()).unwrap_or_else(|| Path::new(".").join(program))
 }
 
 fn share(output: impl AsFd) -> Result<OwnedFd, GuardError> {

@@ -25,6 +25,7 @@ use crate::error::GuardError;
 use crate::limits::OPEN_FILES;
 use crate::machine::jail;
 use crate::process::{ParentError, Process, exit_with_parent};
+use crate::program_note::ProgramCheck;
 use crate::sandbox::Sandbox;
 
 /// How a process of a server is started.
@@ -38,12 +39,14 @@ pub struct Launch {
     pub output: [OwnedFd; 2],
     /// The wall around a guest.
     pub sandbox: Option<Sandbox>,
+    /// What a guest's program must pass before each start.
+    pub check: Option<ProgramCheck>,
 }
 
 impl Launch {
     /// Runs `command` without a sandbox.
     pub fn new(command: Vec<OsString>, output: [OwnedFd; 2]) -> Launch {
-        Launch { command, variables: Vec::new(), output, sandbox: None }
+        Launch { command, variables: Vec::new(), output, sandbox: None, check: None }
     }
 
     /// Starts the command without a sandbox, in a process group of its own. `more` is one more

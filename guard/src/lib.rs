@@ -23,6 +23,7 @@
 //! | [`notice`] | what the status says about replacements |
 //! | `registers`, [`read_file`] | access to the register files |
 //! | [`launch`], [`process`] | child processes that do not outlive their owner |
+//! | [`program_note`] | which program may run on a server's data |
 //! | [`sandbox`] | the wall around a guest process |
 //! | [`machine`] | the wall around a guest in a virtual machine |
 //! | [`opener`], `places` | the files and sockets of a guest |
@@ -41,6 +42,7 @@ mod observer;
 pub mod opener;
 mod places;
 pub mod process;
+pub mod program_note;
 pub mod read_file;
 mod registers;
 pub mod replacement;
@@ -71,6 +73,8 @@ pub struct Options {
     pub id: u16,
     /// The guest is replaced once per period. `None` disables scheduled replacement.
     pub rejuvenate: Option<Duration>,
+    /// Whether the operator accepts a command that may give the guest no wall.
+    pub no_sandbox: bool,
     /// The command that runs the guest from a clean image: a program and its arguments.
     pub command: Vec<OsString>,
 }

@@ -23,9 +23,8 @@ use shared_registers::lines::Lines;
 // A canary breaks a rule on purpose, to test the tests. A deployed program must contain none.
 const _: () = assert!(!shared_registers::canary::BUILT_IN, "`canaries` is for the simulator alone");
 
-const USAGE: &str = "usage: guard --dir DIR --id I [--rejuvenate PERIOD] -- COMMAND, or guard \
-    server --dir DIR [OPTIONS]   (for details, see `difato guard --help` and `difato server run \
-    --help`)";
+const USAGE: &str = "usage: guard --dir DIR --id I [OPTIONS] -- COMMAND, or guard server --dir DIR \
+    [OPTIONS]   (for details, see `difato guard --help` and `difato server run --help`)";
 
 enum Mode {
     Help,
@@ -56,8 +55,9 @@ fn parse(mut args: Parser) -> Result<Mode, Error> {
             Arg::Long("rejuvenate") => {
                 settings.rejuvenate = Some(args.value()?.parse_with(units::period)?);
             }
-            Arg::Long("no-sandbox") if server => settings.wall = Some(Wall::None),
+            Arg::Long("no-sandbox") => settings.wall = Some(Wall::None),
             Arg::Long("guest") if server => options.guest = Some(args.value()?.into()),
+            Arg::Long("replay") if server => options.replay = true,
             Arg::Long("memory") if server => {
                 settings.memory = Some(args.value()?.parse_with(units::size)?);
             }
@@ -86,7 +86,8 @@ fn parse(mut args: Parser) -> Result<Mode, Error> {
     }
     let id = options.id.ok_or_else(|| missing("--id"))?;
     let rejuvenate = settings.rejuvenate;
-    Ok(Mode::Guard(Options { dir: options.dir, id, rejuvenate, command }))
+    let no_sandbox = !settings.has_wall();
+    Ok(Mode::Guard(Options { dir: options.dir, id, rejuvenate, no_sandbox, command }))
 }
 
 fn run_server(

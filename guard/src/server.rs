@@ -24,6 +24,7 @@ use crate::machine::run::Ended;
 use crate::notice::Cause;
 use crate::observer::Observer;
 use crate::process::Process;
+use crate::program_note::ProgramCheck;
 use crate::replacement::Turns;
 use crate::report::Report;
 use crate::slot::Slot;
@@ -145,6 +146,12 @@ impl Server {
     /// Restarts what has exited or hangs, and replaces the guest when that is due. Call this often,
     /// after [`Self::exits`]. Returns the processes that were restarted.
     pub fn supervise(&mut self, log: &mut Log<'_>) -> Vec<Role> {
+        if self.guest().launch.check.is_some()
+            && self.has_started()
+            && let Some(Err(why)) = self.guest().launch.check.as_mut().map(ProgramCheck::note)
+        {
+            log(Level::Warn, &why.to_string());
+        }
         let guest = self.slots.last().expect("every server has a guest");
         if let Some((cause, why)) = self.observer.reason(guest, log) {
             self.replace(cause, &why, log);

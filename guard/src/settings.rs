@@ -2,28 +2,27 @@
 //! attacker may control: its limits, how often it is replaced, and its *wall*, which is a sandbox
 //! or a virtual machine.
 //!
-//! A flag comes before the file, and the file before the default. A file that names no wall means
-//! no wall. So a lost line could silently expose the host, and [`Settings::keep_wall`] refuses to
-//! start a server that has had a wall and now names none (W8).
+//! A flag comes before the file, and the file before the default. Only a flag or the file can take
+//! the wall away, so that a lost line never exposes the host (W8).
 //!
 //! `docs/internals/protocol` has the rules that labels such as W8 name, and a glossary.
 
 use std::fs;
-use std::os::unix::fs::DirBuilderExt;
 use std::time::Duration;
 
 use shared_registers::cluster::{Cluster, ConfigError, Paths, ServerSettings, Wall};
 use shared_registers::ids::ServerId;
+use shared_registers::limits::MAX_SERVERS;
 
 use crate::limits::DEFAULT_PERIOD;
 use crate::sandbox::Sandbox;
-use crate::units;
+use crate::{machine, units};
 
 /// The settings of a guest. A field that is `None` leaves the choice to [`Self::or_file`].
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Settings {
-    /// The wall around the guest. It stays `None` if neither a flag nor the file names one.
+    /// The wall around the guest.
     pub wall: Option<Wall>,
     /// See [`Sandbox::memory`].
     pub memory: Option<u64>,
@@ -46,7 +45,7 @@ impl Settings {
         });
         let rejuvenate = self.rejuvenate.or(parse(paths, "rejuvenate", rejuvenate, units::period)?);
         Ok(Settings {
-            wall: self.wall.or(file.wall),
+            wall: self.wall.or(file.wall).or_else(|| Some(default_wall(paths))),
             memory: self.memory.or(parse(paths, "memory", memory, units::size)?),
             disk: self.disk.or(parse(paths, "disk", disk, units::size)?),
             rejuvenate: rejuvenate.or(Some(DEFAULT_PERIOD)),
@@ -56,27 +55,7 @@ impl Settings {
     /// Whether the guest's process on the host runs in the sandbox. That includes the wall `vm`,
     /// whose relay is sandboxed.
     pub fn has_wall(&self) -> bool {
-        self.wall.is_some_and(|wall| wall != Wall::None)
-    }
-
-    /// Marks the folder if the server has a wall. Fails if the folder is marked and no wall is
-    /// named, because the line was probably lost. An explicit `none` is accepted (W8).
-    pub fn keep_wall(&self, paths: &Paths, me: ServerId) -> Result<(), ConfigError> {
-        // Any of these files shows that the server has had a wall. This function leaves the first.
-        // A guest that prepares for its wall leaves the second, in earlier releases too. The third
-        // is there before the first start.
-        let marks =
-            [paths.run().join("walled"), paths.snapshots(me).join("size"), paths.had("wall")];
-        if self.has_wall() {
-            let _ = fs::DirBuilder::new().mode(0o700).create(paths.run());
-            let _ = fs::File::create_new(&marks[0]);
-        } else if self.wall.is_none() && marks.iter().any(|mark| mark.exists()) {
-            let file = paths.server_toml();
-            let walls = r#""sandbox", "vm" or "none""#;
-            let why = format!("{} names no wall, but server {me} has had one", file.display());
-            return Err(ConfigError(format!("{why}; set `wall` there to {walls}")));
-        }
-        Ok(())
+        self.wall != Some(Wall::None)
     }
 
     /// The sandbox of a guest that has the machine to itself, or `None` if the guest has no wall.
@@ -88,6 +67,13 @@ impl Settings {
         let sandbox = Sandbox { paths, cluster, me, memory, disk, servers: 1, label };
         self.has_wall().then_some(sandbox)
     }
+}
+
+/// The wall of a server whose settings name none. A guest that last ran in a virtual machine keeps
+/// that wall, because the sandbox is weaker.
+pub fn default_wall(paths: &Paths) -> Wall {
+    let had_machine = ServerId::all(MAX_SERVERS).any(|id| machine::archive(paths, id).exists());
+    if had_machine { Wall::Vm } else { Wall::Sandbox }
 }
 
 fn parse<T>(
@@ -116,6 +102,19 @@ pub(crate) fn only_server(paths: &Paths, cluster: &Cluster) -> Result<ServerId, 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn w8_a_missing_wall_is_the_sandbox_or_the_last_guests_machine() {
+        let folder = tempfile::tempdir().unwrap();
+        let paths = Paths::new(folder.path());
+        let wall = || Settings::default().or_file(&paths).unwrap().wall;
+        assert_eq!(wall(), Some(Wall::Sandbox));
+        fs::create_dir(paths.run()).unwrap();
+        fs::write(machine::archive(&paths, ServerId(2)), "").unwrap();
+        assert_eq!(wall(), Some(Wall::Vm));
+        fs::write(paths.server_toml(), "wall = 'none'").unwrap();
+        assert_eq!(wall(), Some(Wall::None));
+    }
 
     #[test]
     fn a_guest_is_replaced_every_12_hours_unless_the_file_or_a_flag_says_otherwise() {

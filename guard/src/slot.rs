@@ -21,6 +21,7 @@ use crate::limits::{EXCUSED_PAUSE, LONGEST_PAUSE, PAUSE, SETTLED};
 use crate::machine::Machine;
 use crate::machine::run::Ended;
 use crate::process::Process;
+use crate::program_note::ProgramCheck;
 use crate::sandbox::{REPLACE_ME, Walled};
 
 /// Which process of a server.
@@ -101,6 +102,8 @@ impl Slot {
     /// calls this. If the start fails, the next one is due after a delay.
     pub(crate) fn start(&mut self, log: &mut Log<'_>) -> Result<(), GuardError> {
         self.kill();
+        let checked = self.launch.check.as_mut().map_or(Ok(()), ProgramCheck::run);
+        checked.inspect_err(|_| _ = self.delay(Duration::ZERO))?;
         let started = match (self.launch.sandbox.clone(), self.role) {
             (Some(sandbox), _) => {
                 (sandbox.start((&self.launch, self.machine.as_ref()), self.tick, log))

@@ -21,6 +21,7 @@ fn cluster() -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let mut text = format!("cluster_id = \"{}\"\nf = 1\nclients = 1\n", "09".repeat(32));
     text += "application = \"log\"\nguest_keys = \"expiring\"\n[timing]\n[limits]\n";
+    text += "durability = \"disk\"\n";
     for id in 0..3 {
         let addresses = format!("trusted = \"127.0.0.1:{id}1\"\npayload = \"127.0.0.1:{id}2\"\n");
         text += &format!("[[server]]\nid = {id}\n{addresses}");
@@ -53,7 +54,7 @@ fn a_guest_is_started_again_when_it_ends_and_ends_with_its_guard() {
     let lives = dir.path().join("lives");
     let guest = "echo $$ >>\"$0\"; exec sleep 1000";
     let mut command = Command::new(GUARD);
-    command.arg("--dir").arg(dir.path()).args(["--id=1", "--rejuvenate=30d", "--"]);
+    command.arg("--dir").arg(dir.path()).args(["--id=1", "--rejuvenate=30d", "--no-sandbox", "--"]);
     command.args(["sh", "-c", guest]).arg(&lives).stdin(Stdio::null());
     let mut guard = Process::spawn(command.stderr(log.reopen().unwrap())).unwrap();
     let life = |count: usize| {
@@ -84,7 +85,8 @@ fn it_says_in_one_sentence_what_it_cannot_do() {
         assert_eq!(said.status.code(), Some(2), "{args:?}: {text}");
         text
     };
-    let cases: [(&[&str], &str); 7] = [
+    let cases: [(&[&str], &str); 8] = [
+        (&["--id", "0", "--", "true"], "give --no-sandbox"),
         (&["--id", "0"], "COMMAND is missing"),
         (&["--", "true"], "--id is missing"),
         (&["--id", "0", "--rejuvenate", "soon", "--", "true"], "\"soon\""),
@@ -100,6 +102,6 @@ fn it_says_in_one_sentence_what_it_cannot_do() {
     }
     let text = say(Path::new("/no/such"), &["--id", "0", "--", "true"]);
     assert!(text.contains("cannot read /no/such/cluster.toml"), "{text}");
-    let text = say(dir.path(), &["--id", "0", "--", "/no/such/guest"]);
+    let text = say(dir.path(), &["--id", "0", "--no-sandbox", "--", "/no/such/guest"]);
     assert!(text.contains("cannot run /no/such/guest: No such file"), "{text}");
 }

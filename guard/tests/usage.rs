@@ -10,7 +10,7 @@ fn wrong_arguments_get_one_line_and_exit_code_2() {
         ("server --dir d --rejuvenate 18446744073709551615s1000ms", "expected a period"),
         ("server --dir d -- true", "unexpected argument"),
         ("server --dir /no/such/folder", "cannot read /no/such/folder/cluster.toml"),
-        ("--dir d --id 0 --no-sandbox -- true", "invalid option '--no-sandbox'"),
+        ("--dir d --id 0 --replay -- true", "invalid option '--replay'"),
         ("--dir d --id 0", "COMMAND is missing"),
     ] {
         let said = Command::new(env!("CARGO_BIN_EXE_guard")).args(arguments.split(' ')).output();

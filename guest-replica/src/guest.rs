@@ -111,6 +111,9 @@ pub(crate) fn run(
 ) -> Result<(), GuestError> {
     // Check this before changing any of the server's files.
     let name = after_panic::check_owner(&setup, &mut application)?;
+    if !setup.is_built_in.get() {
+        crate::named::check_note(&setup)?;
+    }
     allow_connections();
     let Some(listener) = begin(&setup, &stop)? else { return Ok(()) };
     loop {
@@ -138,9 +141,6 @@ pub(crate) fn run_locked(
 fn begin(setup: &Setup, stop: impl AsFd) -> Result<Option<Listener>, GuestError> {
     #[cfg(feature = "faulty-guest")]
     crate::faulty::Faulty::chosen()?;
-    if let Some(warning) = &setup.unset_durability {
-        tracing::warn!("{warning}");
-    }
     let (guest, memory) = (format!("guest {}", setup.me), wall::memory_capacity(setup));
     for warning in Retention::of(&setup.cluster.limits).warnings(&guest, memory) {
         tracing::warn!("{warning}");

@@ -158,7 +158,8 @@ pub fn run(options: Options) -> Result<(), GuestError> {
 /// Like [`run`], but with your own application. If `cluster.toml` names a program by its digest,
 /// this process must run that file. Any other name there is ignored. Give the application an
 /// [`application_name`](Application::application_name), so that no other application can start on
-/// its state.
+/// its state. A server also refuses another build than the one that its data was made with, until
+/// you remove `DIR/registers/I/program`.
 ///
 /// `application` must return an instance that has executed nothing. Pass `Log::default`, for
 /// example, or a closure. The guest calls it again when records that it needs were reclaimed and it

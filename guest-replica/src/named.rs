@@ -7,9 +7,9 @@
 pub mod trial;
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::path::Path;
 
-use ring::digest::{Context, SHA256};
+use guard::program_note::ProgramCheck;
 use shared_registers::cluster::{ConfigError, ProgramDigest};
 
 use crate::decoder::OWN_PROGRAM;
@@ -20,28 +20,28 @@ use crate::setup::Setup;
 /// there, because that machine may be unable to run a program that was built for the hosts.
 pub const SIGNATURE: &str = "difato: this program checks its digest, and takes trial 1";
 
-/// The digest of a program's file.
-pub fn digest_of(mut file: impl Read) -> io::Result<ProgramDigest> {
-    let mut digest = Context::new(&SHA256);
-    let mut buffer = vec![0; 64 << 10];
-    loop {
-        match file.read(&mut buffer)? {
-            0 => break,
-            length => digest.update(&buffer[..length]),
-        }
-    }
-    Ok(ProgramDigest(digest.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")))
-}
-
 /// Fails if the cluster names a program, and this process runs another (J2).
 pub(crate) fn check_own_file(setup: &Setup) -> Result<(), GuestError> {
     let Some(named) = setup.cluster.program() else { return Ok(()) };
-    let own = File::open(OWN_PROGRAM).and_then(digest_of);
+    let own = File::open(OWN_PROGRAM).and_then(ProgramDigest::of);
     let own = own.map_err(GuestError::system("read this program's own file"))?;
     if own == named {
         return Ok(());
     }
     Err(refusal(setup, named, &format!("the program {}", own.short())))
+}
+
+/// Fails if the server's data was made with another user's program, and otherwise notes this one
+/// (J11). Call it once the application has accepted the stored state.
+pub(crate) fn check_note(setup: &Setup) -> Result<(), GuestError> {
+    let own = Some(Path::new(OWN_PROGRAM));
+    let mut check = ProgramCheck::new(&setup.paths, &setup.cluster, setup.me, own);
+    check.run()?;
+    // A full disk must not prevent the start.
+    if let Err(why) = check.note() {
+        tracing::warn!("{why}");
+    }
+    Ok(())
 }
 
 /// The error of a guest that is not the `named` program, but what `started` describes.
@@ -54,18 +54,4 @@ pub(crate) fn refusal(setup: &Setup, named: ProgramDigest, started: &str) -> Gue
         named.short(),
         setup.paths.program(named).display(),
     )))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn j1_the_digest_is_that_of_sha256sum() {
-        let million = io::repeat(b'a').take(1_000_000);
-        assert_eq!(
-            digest_of(million).unwrap().to_string(),
-            "cdc76e5c9914fb9281a1c7e284d73e67f1809a48a497200e046d39ccc7112cd0"
-        );
-    }
 }

@@ -46,8 +46,8 @@ pub fn run(options: Option<Options>) -> Result<(), ProgramError> {
 /// The whole `main` of a program that replicates your own application. It reads the arguments,
 /// starts the log, and calls [`run_with`](crate::run_with).
 ///
-/// The program then works with `difato cluster up DIR --guest PROGRAM`, as `PROGRAM --dir DIR --id
-/// I` beside a host agent, and in an image from `vm/build-image --binary PROGRAM`.
+/// The program then works with `difato cluster up DIR --guest PROGRAM --no-sandbox`, as `PROGRAM
+/// --dir DIR --id I` beside a host agent, and in an image from `vm/build-image --binary PROGRAM`.
 pub fn launch<A: Application + 'static>(application: impl FnMut() -> A + 'static) -> ExitCode {
     run_command_line(&own_name(), false, |_| Box::new(|it| crate::run_with(it, application)))
 }

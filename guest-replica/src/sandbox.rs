@@ -109,6 +109,9 @@ fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), G
 fn prepare(setup: &Setup, mut application: Factory) -> Result<u64, GuestError> {
     let name = owner::name_of(&mut application);
     let name = owner::check_with(setup, name, || survey::is_restorable(setup))?;
+    if !setup.is_built_in.get() {
+        named::check_note(setup)?;
+    }
     let has_snapshots = convert::is_needed(setup)?;
     let read_file = guard::read_file::open_regular(&setup.paths.read_file(setup.me));
     let read_file = read_file.and_then(|file| Ok((file.metadata()?.len(), file))).ok();

@@ -19,7 +19,6 @@ use protocol::replica;
 use protocol::roster::GuestPublics;
 use protocol::signing::Verifier;
 use protocol::tickets::{Endpoint, Succession};
-use shared_registers::advice::{unset_durability, unset_durability_in};
 use shared_registers::channel::Party;
 use shared_registers::cluster::{
     ClientAuth, Cluster, ConfigError, Paths, decode, load_keys, parse_keys,
@@ -52,8 +51,6 @@ pub(crate) struct Setup {
     pub(crate) supply: Rc<Supply>,
     /// The folder or the disk with the snapshots.
     pub(crate) store_path: PathBuf,
-    /// A warning if `cluster.toml` has no `durability` line, and the application needs one.
-    pub(crate) unset_durability: Option<String>,
     /// An idle guest writes a record once in this time (L3).
     pub(crate) tick: Option<Micros>,
 }
@@ -74,7 +71,6 @@ impl Setup {
             is_built_in: Cell::new(false),
             supply: Rc::new(Supply::own(&paths, &cluster, me)),
             store_path: store::find(&paths, me),
-            unset_durability: unset_durability(&paths, &cluster),
             tick: tick(tick_ms.unwrap_or(0)),
             paths,
             cluster,
@@ -94,7 +90,6 @@ impl Setup {
             publics: Vec::new(),
             supply: Rc::new(Supply::Guard(control)),
             store_path: PathBuf::new(),
-            unset_durability: None,
             tick: None,
             paths,
             cluster,
@@ -125,7 +120,6 @@ impl Setup {
             is_built_in: Cell::new(false),
             supply: Rc::new(supply),
             store_path: paths.snapshot_disk(me),
-            unset_durability: unset_durability_in(&text, &paths, &cluster),
             paths,
             cluster,
         };

@@ -203,7 +203,7 @@ pub trait Application: Send {
     ///
     /// Every replica gets the same values, and their sum never runs ahead of real time by more than
     /// the clocks of the servers' trusted hosts do. Keep the sum in the snapshot. The value is 0
-    /// unless `cluster.toml` has `lease_clock = true`.
+    /// unless `cluster.toml` has `lease_clock = true`, as a new cluster has.
     fn advance(&mut self, micros: u64) {
         let _ = micros;
     }
@@ -336,9 +336,10 @@ pub trait Application: Send {
     }
 
     /// Whether every client may read all requests. If not, servers refuse subscriptions (N3). A
-    /// guest asks once, before it executes anything. The default is `true`.
+    /// guest asks once, before it executes anything. The default is `false`, because a listener
+    /// would see the requests of all other clients, whatever rights the application checks.
     fn order_is_public(&self) -> bool {
-        true
+        false
     }
 
     /// Panics if the state breaks one of its invariants. Only tests, the simulator and the fuzzers
@@ -359,6 +360,10 @@ pub struct Log;
 impl Application for Log {
     fn application_name(&self) -> &str {
         "log"
+    }
+
+    fn order_is_public(&self) -> bool {
+        true
     }
 
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
@@ -398,6 +403,10 @@ impl EchoSized {
 impl Application for EchoSized {
     fn application_name(&self) -> &str {
         "echo-sized"
+    }
+
+    fn order_is_public(&self) -> bool {
+        true
     }
 
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
@@ -452,8 +461,10 @@ mod tests {
         }
         for name in ["log", "echo-sized", "kv"] {
             assert_eq!(by_name(name).unwrap()().application_name(), name);
+            assert!(by_name(name).unwrap()().order_is_public());
         }
         assert_eq!(Own.application_name(), UNNAMED);
+        assert!(!Own.order_is_public());
         assert!(by_name(UNNAMED).is_none());
     }
 

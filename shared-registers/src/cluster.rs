@@ -9,7 +9,6 @@
 //! ```text
 //! DIR/cluster.toml            the same for everyone, no secrets
 //! DIR/server.toml             the settings of this machine's server, if there are any
-//! DIR/.had-KEY                marks a setting that a missing line must not weaken
 //! DIR/keys/host-0.key ...     link keys and request keys of a host, clients' public keys
 //! DIR/keys/guest-0.key ...    clients' public keys
 //! DIR/keys/client-0.key ...   request keys and signing key of a client
@@ -18,6 +17,7 @@
 //! DIR/programs/DIGEST         the user's program, if cluster.toml names one
 //! DIR/registers/0/read|write  the two register files of server 0
 //! DIR/registers/0/fresh       marks a server that has never started
+//! DIR/registers/0/program     the digest of the user's program that has run on these records
 //! DIR/registers/0/tags        the key of its record tags
 //! DIR/retired.toml            servers that are gone for good, if there are any
 //! DIR/snapshots/0/            the snapshots of guest 0
@@ -30,7 +30,6 @@
 //! `docs/internals/protocol` has the rules that labels such as L1 name, and a glossary.
 
 mod key_file;
-pub mod marks;
 pub mod names;
 mod program;
 mod server;
@@ -179,7 +178,7 @@ pub struct Limits {
     pub retain_messages: usize,
     /// How many bytes of payload a guest keeps for listeners.
     pub retain_bytes: usize,
-    /// Which failures an answered request survives (R6, R9).
+    /// Which failures an answered request survives (R6, R9). A file must have this line.
     #[serde(deserialize_with = "any_case")]
     pub durability: Durability,
     /// Requests per second that a guest accepts from one client; 0 means no limit.
@@ -330,7 +329,28 @@ impl Cluster {
         let mut cluster: Cluster = toml::from_str(text).map_err(|error| describe(text, &error))?;
         cluster.servers.sort_by_key(|server| server.id);
         cluster.check()?;
+        cluster.check_required_lines(text)?;
         Ok(cluster)
+    }
+
+    /// Fails if `text` lacks a line whose loss would weaken a promise. One server cannot choose a
+    /// safe value by itself, because all servers and clients need the same one.
+    fn check_required_lines(&self, text: &str) -> Result<(), String> {
+        let file: toml::Table = text.parse().unwrap_or_default();
+        let require = |table: &str, key: &str| {
+            file.get(table).and_then(|lines| lines.get(key)).map(drop).ok_or_else(|| {
+                format!(
+                    "the line `{key}` under [{table}] is missing (another copy of this file has \
+                     it, or `difato migrate` writes it)"
+                )
+            })
+        };
+        require("limits", "durability")?;
+        // The service's leases are only as safe as this value is low.
+        if self.application == "coordination" {
+            require("timing", "change_cap_ms")?;
+        }
+        Ok(())
     }
 
     fn check(&self) -> Result<(), String> {
@@ -571,14 +591,19 @@ impl Paths {
         self.registers(id).join("tags")
     }
 
+    /// The note of the user's program that has run on a server's records (J11).
+    pub fn program_note(&self, id: ServerId) -> PathBuf {
+        self.registers(id).join("program")
+    }
+
     /// The settings that concern one server alone.
     pub fn server_toml(&self) -> PathBuf {
         self.0.join("server.toml")
     }
 
-    /// The empty file which notes that the setting `key` once had a stronger value.
-    pub fn had(&self, key: &str) -> PathBuf {
-        self.0.join(format!(".had-{key}"))
+    /// The empty file which notes that the folder has had a `clients.toml`.
+    pub fn clients_mark(&self) -> PathBuf {
+        self.0.join(".had-clients")
     }
 
     /// The list of retired servers.

@@ -37,6 +37,10 @@ pub(crate) struct GuardArgs {
     /// [default: only when it is convicted of an invalid proposal].
     #[arg(long, value_name = "PERIOD", value_parser = guard::units::period)]
     pub(crate) rejuvenate: Option<Duration>,
+    /// Run another COMMAND than vm/run-guest. Unless that command has a wall of its own, the guest
+    /// can read the host's keys.
+    #[arg(long)]
+    pub(crate) no_sandbox: bool,
     /// Exit when this parent process exits.
     #[arg(long, value_name = "PID", hide = true)]
     pub(crate) supervised_by: Option<i32>,

@@ -51,7 +51,8 @@ fn an_own_application_replies_and_keeps_its_state() {
     let events: Vec<Value> = events.lines().map(|line| line.parse().unwrap()).collect();
     assert_eq!(events.last(), Some(&json!({ "event": "stopped" })));
 
-    assert_says(run("cluster up"), 2, "belongs to the application `counter`");
+    assert_says(run("cluster up"), 2, "the built-in guest could undo answered requests");
+    assert_says(run("cluster up --replay"), 2, "belongs to the application `counter`");
     let mut up = start();
     let client =
         CommandLine::new(path(&test_program("counter_client")), [path(&folder.dir), "0", "-2"]);
@@ -85,7 +86,12 @@ fn mistakes_are_named_without_a_running_cluster() {
     assert_says(run("send --timeout 200ms x").env("DIFATO_TIMEOUT", "1h"), 1, "server");
     assert_says(run("bench --client 9"), 2, "unknown client 9");
     assert_says(run("cluster up --guest").args(["./no such"]), 2, "no program './no such'");
-    assert_says(run("cluster up --guest false"), 1, "every guest ended before it served");
+    assert_says(run("cluster up --guest false"), 2, "did not start in the sandbox");
+    assert_says(
+        run("cluster up --no-sandbox --guest false"),
+        1,
+        "every guest ended before it served",
+    );
     assert_eq!(json_of(run("retire --id 2 --yes --json")), json!({ "retired": 2 }));
 }
 

@@ -31,7 +31,7 @@ fn guard(dir: &Path, id: u16, settings: &[&str], guest: &[&str]) -> Command {
     let mut command = Command::new(DIFATO);
     command.args(["guard", "--dir", path(dir), "--id", &id.to_string()]).args(settings);
     command.args(["--supervised-by", &std::process::id().to_string()]);
-    command.arg("--").args(guest);
+    command.args(["--no-sandbox", "--"]).args(guest);
     command
 }
 
@@ -144,7 +144,7 @@ fn while_others_order_without_one_guest_no_other_is_replaced_until_it_is_back() 
 fn a_guard_whose_read_file_is_cut_short_under_it_goes_on_once_the_host_has_mended_it() {
     let mut cluster = Builder::new(DIFATO).start();
     let mut guard = difato(["guard", "--dir", path(&cluster.folder.dir), "--id", "1"])
-        .args(["--", "sleep", "1000"])
+        .args(["--no-sandbox", "--", "sleep", "1000"])
         .spawn();
     let file = cluster.folder.paths().read_file(ServerId(1));
     let maps = format!("/proc/{}/maps", guard.pid());
@@ -251,7 +251,7 @@ fn what_a_guard_cannot_do_it_says_in_a_sentence() {
     assert!(who.contains("server 9"), "{who}");
     let nothing = say(&["--id", "0"]);
     assert!(nothing.contains("COMMAND"), "{nothing}");
-    let args = ["guard", "--dir", dir, "--id", "0", "--", "/no/such/guest"];
+    let args = ["guard", "--dir", dir, "--id", "0", "--no-sandbox", "--", "/no/such/guest"];
     let said = difato(args).run();
     assert_eq!(said.code, Some(2), "{said}");
     assert!(said.stderr.contains("cannot run /no/such/guest"), "{said}");

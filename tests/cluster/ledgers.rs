@@ -64,9 +64,9 @@ mod tests {
     use crate::{DIFATO, difato};
 
     /// Runs `program` on a cluster that names none.
-    fn up(folder: &Folder, program: &Path) -> Running {
+    fn up(folder: &Folder, program: &Path, flags: &[&str]) -> Running {
         let command = ["cluster", "up", path(&folder.dir), "--json", "--guest", path(program)];
-        let mut up = difato(command).spawn();
+        let mut up = difato(command).args(flags.iter().copied()).spawn();
         until("the cluster serves", || {
             assert!(!up.has_ended(), "{}", up.stderr());
             up.stdout().contains(r#""event":"serving""#)
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn the_audit_notices_an_entry_that_is_executed_again_under_other_rules() {
         let (_permit, folder) = (Permit::wait(), Builder::new(DIFATO).init());
-        let first = up(&folder, &variant(folder.beside(), "1"));
+        let first = up(&folder, &variant(folder.beside(), "1"), &[]);
         let (caller, mut journal) = (Caller::new(&folder, 0), Journal::default());
         assert_eq!(journal.enter(&caller, "deposit ann 100"), "v1 entry 1: deposited 100");
         assert_eq!(journal.enter(&caller, "pay ann bob 100"), "v1 entry 2: paid 100, fee 0");
@@ -87,7 +87,7 @@ mod tests {
         let audit = ask(&caller, "audit");
         first.stop(Signal::SIGINT).done();
 
-        let _second = up(&folder, &variant(folder.beside(), "2"));
+        let _second = up(&folder, &variant(folder.beside(), "2"), &["--replay"]);
         assert_eq!(ask(&caller, "balance bob"), "v2 balance 0");
         assert_ne!(ask(&caller, "audit")[2..], audit[2..]);
     }
@@ -95,7 +95,7 @@ mod tests {
     #[test]
     fn the_example_keeps_accounts() {
         let (_permit, folder) = (Permit::wait(), Builder::new(DIFATO).init());
-        let _up = up(&folder, &test_program("ledger"));
+        let _up = up(&folder, &test_program("ledger"), &[]);
         let caller = Caller::new(&folder, 0);
         for (request, reply) in [
             ("deposit ann 100", "done"),

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use shared_registers::cluster::{Durability, Paths, ServerSettings};
+use shared_registers::cluster::{Cluster, Durability, Paths, ServerSettings};
 use shared_registers::crypto::Digest;
 use testing::processes::command::{CommandLine, CommandOutput};
 use testing::processes::permit::Permit;
@@ -103,12 +103,10 @@ fn a_folder_that_has_lost_both_places_gets_the_settings_from_the_id() {
 fn two_servers_whose_file_names_only_the_wall_go_on_after_a_blackout() {
     let mut cluster = service().start();
     cluster.kill_all();
-    // A folder of release 0.4 has no marks.
-    script(&cluster.folder, r#"rm c/.had-*; echo 'wall = "sandbox"' >c/server.toml"#).done();
+    script(&cluster.folder, r#"echo 'wall = "sandbox"' >c/server.toml"#).done();
     let settings = ServerSettings::load(&cluster.folder.paths()).unwrap();
     assert!(settings.always_sync_first && settings.record_tags);
     let mut cluster = cluster.serving();
-    assert!(cluster.folder.paths().had("always_sync_first").exists());
     cluster.folder.command("put", &["k", "v"]).done();
     cluster.kill_all();
     for id in [1, 2] {
@@ -130,31 +128,21 @@ fn only_an_explicit_value_weakens_a_server_and_its_bundle() {
     };
     for edit in ["rm c/server.toml", "touch c/server.toml"] {
         assert_eq!(installed(edit), first, "{edit}");
-        refuses(&folder, "difato server run --dir c --id 1", "names no wall");
     }
     let quick = installed("echo always_sync_first = false >c/server.toml");
     assert!(!quick.always_sync_first && quick.record_tags);
-    // A folder of release 0.2 keeps its mode, and the installation gives it record tags.
-    let old = installed("rm c/server.toml c/.had-*");
-    assert!(!old.always_sync_first && old.record_tags && old.wall.is_none());
 }
 
 #[test]
-fn no_host_starts_with_a_weaker_default_and_a_backup_keeps_the_durability() {
-    let mut cluster = service().start();
-    cluster.folder.command("put", &["k", "v"]).done();
-    script(&cluster.folder, "cp c/cluster.toml whole").done();
+fn no_server_starts_without_a_line_that_all_must_share() {
+    let folder = service().init();
+    script(&folder, "cp c/cluster.toml whole").done();
     for key in ["change_cap_ms", "durability"] {
-        let folder = &cluster.folder;
-        script(folder, &format!("grep -v ^{key} whole >new; mv new c/cluster.toml")).done();
-        let cause = format!("has lost its `{key}` line");
-        refuses(folder, "difato host-agent --dir c --id 0", &cause);
-        assert!(folder.command("status", &[]).stdout.contains(&cause));
+        script(&folder, &format!("grep -v ^{key} whole >c/cluster.toml")).done();
+        for command in ["host-agent --id 0 --dir", "server run --id 0 --dir", "cluster up"] {
+            refuses(&folder, &format!("difato {command} c"), &format!("the line `{key}` under"));
+        }
     }
-    let (backup, _) = back_up(&cluster.folder, "backup");
-    cluster.kill_all();
-    restore(&cluster.folder, &[&backup]);
-    assert_eq!(cluster.folder.description().limits.durability, Durability::Disk);
 }
 
 #[test]
@@ -185,15 +173,14 @@ fn an_offer_without_its_comments_is_refused_and_a_whole_one_gives_a_plan_with_th
         .done();
 }
 
-/// The same backup with the header that release 0.4 writes.
-fn with_old_header(backup: &[u8]) -> Vec<u8> {
+/// The same backup with its header and its `cluster.toml` as `edit` leaves them.
+fn edited(backup: &[u8], edit: impl Fn(&str) -> String) -> Vec<u8> {
     let (name, mut rest) = backup.split_at(b"difato backup 2\n".len());
     let mut old = name.to_vec();
     let mut digest = Digest::of(&[b"2\n"]);
     while let Some((length, after)) = rest.split_first_chunk() {
         let (section, after) = after.split_at(u64::from_le_bytes(*length) as usize);
-        let header = section.strip_suffix(br#","knows_lost_lines":true}"#);
-        let section = header.map_or(section.to_vec(), |start| [start, b"}"].concat());
+        let section = str::from_utf8(section).map_or(section.to_vec(), |text| edit(text).into());
         digest = Digest::of(&[&digest.0, &section]);
         old.extend((section.len() as u64).to_le_bytes());
         old.extend(section);
@@ -204,16 +191,23 @@ fn with_old_header(backup: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_backup_restores_in_the_quick_mode_only_if_that_was_certainly_chosen() {
+fn a_backup_restores_with_a_weak_setting_only_if_that_was_certainly_chosen() {
     let cluster = service().capacity(ODD_CAPACITY).start();
     let folder = &cluster.folder;
     script(folder, "echo always_sync_first = false >c/server.toml; difato backup --dir c new")
         .done();
     let new = fs::read(folder.beside().join("new")).unwrap();
-    fs::write(folder.beside().join("old"), with_old_header(&new)).unwrap();
+    // Release 0.4 wrote a shorter header, and saved a cluster.toml that had lost lines.
+    let old = edited(&new, |text| {
+        let text = text.replace(r#","knows_lost_lines":true"#, "");
+        text.replace("\ndurability =", "\n#").replace("\nchange_cap_ms =", "\n#")
+    });
+    fs::write(folder.beside().join("old"), old).unwrap();
     for (name, syncs_first) in [("new", false), ("old", true)] {
         script(folder, &format!("difato restore {name} --dir from-{name}")).done();
         let paths = Paths::new(folder.beside().join(format!("from-{name}")));
         assert_eq!(ServerSettings::load(&paths).unwrap().always_sync_first, syncs_first, "{name}");
+        let Cluster { limits, timing, .. } = Cluster::load(&paths).unwrap();
+        assert_eq!((limits.durability, timing.change_cap_ms), (Durability::Disk, 600), "{name}");
     }
 }

@@ -143,15 +143,15 @@ fn a_listener_notices_that_a_restore_has_reused_its_order_number() {
 fn send_and_listen_work_on_a_cluster_that_names_a_program() {
     let _permit = Permit::wait();
     let folder = &Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
-    let ledger = test_program("ledger");
-    difato(["cluster", "init", path(&folder.dir), "--guest", path(&ledger)]).run().done();
+    let counter = test_program("counter");
+    difato(["cluster", "init", path(&folder.dir), "--guest", path(&counter)]).run().done();
     folder.move_to_own_addresses();
     assert!(folder.description().program().is_some());
     let running = up(folder);
-    let replies = send(folder, &["--replies", "deposit ann 100", "balance ann"]);
+    let replies = send(folder, &["--replies", "58", "42"]);
     assert!(replies.ends_with("\n2 100\n"), "{replies}");
     let heard = folder.command("listen", &["--client", "1", "--count", "2"]).done();
-    assert_eq!(heard, "1 2 deposit ann 100\n2 2 balance ann\n");
+    assert_eq!(heard, "1 2 58\n2 2 42\n");
     let said = folder.command("get", &["--client", "1", "key"]);
     assert_refused(&said, 2, "a program of your own, which takes plain messages");
     interrupt(running);

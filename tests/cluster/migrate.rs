@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use shared_registers::cluster::{Cluster, Paths, ServerSettings};
+use shared_registers::cluster::{Cluster, Durability, Paths, ServerSettings, Wall};
 use testing::processes::command::{CommandLine, CommandOutput};
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, path};
@@ -18,7 +18,7 @@ const FUNCTIONS: &str = r#"
     age() {
         local key=\"$(printf 'ab%.0s' {1..32})\"
         sed -i '/^guest_keys/d; /^admin_key/d' $1/cluster.toml
-        rm -f $1/keys/admin.key $1/server.toml $1/.had-*
+        rm -f $1/keys/admin.key $1/server.toml
         for file in $1/keys/guest-?.key; do
             printf 'replies = [%s]\noperator = %s\nforwards = []\n' $key $key >>$file
         done
@@ -73,10 +73,10 @@ fn an_old_folder_is_refused_unchanged_and_serves_after_its_migration() {
 
     let said = folder.command("migrate", &[]).done();
     let key = admin_key(&folder, "c").unwrap();
-    for step in [&format!("--admin-key {key}"), "names no wall", "finish-upgrade", "save-keys"] {
+    for step in [&format!("--admin-key {key}"), "finish-upgrade", "save-keys"] {
         assert!(said.contains(step), "{step}: {said}");
     }
-    script(&folder, "grep -r abababab c && exit 1; ls c/.had-record_tags").done();
+    script(&folder, "! grep -r abababab c").done();
     let before = script(&folder, "sums c").done();
     assert!(folder.command("migrate", &[]).done().ends_with("needs no migration.\n"));
     assert_eq!(script(&folder, "sums c").done(), before);
@@ -101,6 +101,28 @@ fn a_new_folder_needs_no_migration_and_a_missing_one_is_named() {
     for flag in ["--check", ""] {
         refuses(&folder, &format!("difato migrate --dir none {flag}"), 2, "none/cluster.toml");
     }
+}
+
+#[test]
+fn what_a_folder_has_relied_on_is_written_down_and_a_present_folder_is_not_weakened() {
+    let mut cluster = Builder::new(DIFATO).start();
+    cluster.kill_all();
+    let folder = &cluster.folder;
+    script(folder, "rm c/server.toml; difato migrate --dir c --check").done();
+    let lose = "sed -i /^durability/d c/cluster.toml";
+    script(folder, &format!("{lose}; difato migrate --dir c; test ! -e c/server.toml")).done();
+    assert_eq!(folder.description().limits.durability, Durability::Disk);
+
+    // Without that file, release 0.7.0 kept no tags, and left no marks.
+    script(folder, &format!("{lose}; rm c/registers/?/tags")).done();
+    for line in ["wall = \"none\"", "always_sync_first = false", "durability = \"process\""] {
+        refuses(folder, "difato migrate --dir c --check", 1, &format!("lacks `{line}`"));
+    }
+    assert!(folder.command("migrate", &[]).done().contains("has no wall"));
+    folder.command("migrate", &["--check"]).done();
+    let settings = ServerSettings::load(&folder.paths()).unwrap();
+    assert_eq!((settings.wall, settings.always_sync_first), (Some(Wall::None), false));
+    assert_eq!(folder.description().limits.durability, Durability::Process);
 }
 
 #[test]

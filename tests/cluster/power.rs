@@ -167,7 +167,7 @@ fn tags_go_off_and_on_while_the_cluster_serves_and_a_mistake_in_server_toml_is_n
     assert_eq!(orders, Vec::from_iter(1..=100));
     assert!(cluster.ids().all(|id| !log(&cluster, id).contains("is recovering")));
     await_log(&cluster, 0, "tags, so the records so far were checked by CRC alone");
-    await_log(&cluster, 0, "server.toml: without `record_tags = true`");
+    await_log(&cluster, 0, "server.toml: with `record_tags = false`");
     for (settings, cause) in [
         ("\nrecord_tag = true", "server.toml: line 2, record_tag: unknown field"),
         ("record_tags = \"yes\"", "server.toml: line 1, record_tags: invalid type"),
@@ -184,12 +184,11 @@ fn a_restored_cluster_keeps_its_mode() {
     let paths = cluster.folder.paths();
     Caller::new(&cluster.folder, 0).invoke("one");
     fs::remove_file(paths.server_toml()).unwrap();
-    let (new, _) = back_up(&cluster.folder, "new");
-    // Now it is a folder of release 0.2.
-    fs::remove_file(paths.had("always_sync_first")).unwrap();
-    let (old, _) = back_up(&cluster.folder, "old");
+    let (usual, _) = back_up(&cluster.folder, "usual");
+    fs::write(paths.server_toml(), "always_sync_first = false").unwrap();
+    let (quick, _) = back_up(&cluster.folder, "quick");
     cluster.kill_all();
-    for (file, always) in [(new, true), (old, false)] {
+    for (file, always) in [(usual, true), (quick, false)] {
         restore(&cluster.folder, &[&file]);
         assert_eq!(ServerSettings::load(&paths).unwrap().always_sync_first, always);
     }

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;
-use std::process::Command;
 use std::time::Duration;
 
 use guard::report::running_wall;
@@ -181,7 +180,7 @@ pub(crate) fn without_call<T: Send>(call: i64, start: impl FnOnce() -> T + Send)
 }
 
 #[test]
-fn where_the_kernel_cannot_lock_a_server_refuses_and_cluster_up_warns() {
+fn where_the_kernel_cannot_lock_no_guest_starts_without_a_flag() {
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).init();
     without_call(nix::libc::SYS_seccomp, || {
@@ -192,13 +191,16 @@ fn where_the_kernel_cannot_lock_a_server_refuses_and_cluster_up_warns() {
         assert_eq!(running_wall(&folder.paths(), ServerId(0)), Some(Wall::None));
         stop(server);
 
-        let up = crate::up::up(&folder);
-        assert!(up.stderr().contains("cannot lock a guest into the sandbox"), "{}", up.stderr());
+        let up = || difato(["cluster", "up", path(&folder.dir)]);
+        let said = up().run();
+        assert!(said.code == Some(2) && said.stderr.contains("give --no-sandbox"), "{said}");
+        let up = up().args(["--no-sandbox"]).spawn();
         await_status(&folder, 0, |said| counter(said, "wall") == 0);
         crate::up::interrupt(up);
 
-        let demo = Command::new(DIFATO).args(["demo", "--requests", "10"]).output().unwrap();
-        let warning = String::from_utf8_lossy(&demo.stderr);
-        assert!(demo.status.success() && warning.contains("without a wall"), "{demo:?}");
+        let demo = || difato(["demo", "--requests", "10"]);
+        let said = demo().run();
+        assert!(said.code == Some(2) && said.stderr.contains("`--wall none`"), "{said}");
+        demo().args(["--wall", "none"]).run().done();
     });
 }

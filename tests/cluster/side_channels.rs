@@ -45,7 +45,7 @@ impl LoggingServers {
                 command.args(["--supervised-by", &std::process::id().to_string()]);
                 if role == "guard" {
                     let guest = ["--", DIFATO, "guest-replica", "--dir", path(&folder.dir), "--id"];
-                    command.args(guest).arg(id.to_string());
+                    command.arg("--no-sandbox").args(guest).arg(id.to_string());
                 }
                 command.env("DIFATO_LOG", level).stdin(Stdio::null()).stdout(Stdio::null());
                 children.push(Process::spawn(command.stderr(stderr())));

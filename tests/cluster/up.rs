@@ -118,7 +118,7 @@ fn up_with_guest_1(folder: &Folder, instead: &str) -> Running {
     // A child of another test could inherit this process's open file, and make it unrunnable.
     CommandLine::new("tee", [path(&guest)]).stdin(script.as_bytes()).run().done();
     fs::set_permissions(&guest, Permissions::from_mode(0o700)).unwrap();
-    difato(["cluster", "up", path(&folder.dir), "--guest", path(&guest)]).spawn()
+    difato(["cluster", "up", path(&folder.dir), "--no-sandbox", "--guest", path(&guest)]).spawn()
 }
 
 #[test]

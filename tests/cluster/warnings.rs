@@ -1,7 +1,4 @@
-//! Tests the warnings of `status`: full spaces, a missing `durability` line, and an upgrade that is
-//! unfinished.
-
-use std::fs;
+//! Tests the warnings of `status`: full spaces, and an upgrade that is unfinished.
 
 use protocol::messages::{ToClient, ToServer};
 use serde_json::{Value, json};
@@ -68,33 +65,6 @@ fn a_full_space_is_shown_with_the_command_that_enlarges_it() {
     }
     let said = run(folder, "status").done();
     assert!(!said.contains("% full"), "{said}");
-}
-
-#[test]
-fn a_coordination_cluster_without_its_durability_line_warns() {
-    let _permit = Permit::wait();
-    let folder = Builder::new(DIFATO).application("coordination").init();
-    let file = folder.paths().cluster_toml();
-    let text = fs::read_to_string(&file).unwrap();
-    fs::write(&file, text.replace("\ndurability = ", "\n# durability = ")).unwrap();
-    // An earlier release has made the folder.
-    fs::remove_file(folder.paths().had("durability")).unwrap();
-    let warns = |text: &str| text.contains("no `durability` line") && text.contains("lock twice");
-    let running = up(&folder);
-    let status = await_verdict(&folder, "cluster.toml has no `durability` line").done();
-    for said in [running.stderr(), folder.log("host-0"), folder.log("guest-0"), status] {
-        assert!(warns(&said), "{said}");
-    }
-
-    // The servers still run with the old file.
-    fs::write(&file, text).unwrap();
-    folder.set("durability", "\"process\"");
-    await_verdict(&folder, "servers 0, 1, 2 were started without a `durability` line");
-    interrupt(running);
-    let running = up(&folder);
-    let said = running.stderr() + &run(&folder, "status").done();
-    assert!(!said.contains("`durability`"), "{said}");
-    interrupt(running);
 }
 
 /// Asserts that `status` succeeds with one line about the upgrade, and that its command ends that.

@@ -120,7 +120,7 @@ fn status_names_the_program_and_finds_guests_that_run_another() {
         program.short()
     );
     let said = await_words(&operator, &line).stdout;
-    assert!(!said.contains("not report") && !said.contains("names no program"), "{said}");
+    assert!(!said.contains("not report"), "{said}");
     assert!(unwrapped(&operator).contains(&line));
     let (configured, digest) = (program.to_application(), program.to_string());
     let expected = json!({"configured": configured, "name": "ledger", "program": digest});
@@ -133,16 +133,12 @@ fn status_names_the_program_and_finds_guests_that_run_another() {
 }
 
 #[test]
-fn status_names_a_users_application_without_a_named_program_and_gives_the_remedy() {
+fn status_names_a_users_application_without_a_named_program() {
     let (_permit, folder) = (Permit::wait(), Builder::new(DIFATO).init());
     let _servers = start_all(&folder, &["--guest", path(&variant(folder.beside(), "1"))]);
-    let (operator, risk) = (operators_copy(&folder), "but this cluster names no program");
-    await_words(
-        &operator,
-        &format!("0, 1, 2 say that they run the application \"ledger\", {risk}"),
-    );
-    let said = await_words(&operator, "\nthis cluster orders requests\n").done();
-    assert!(said.contains("run `difato cluster change --guest"), "{said}");
+    let operator = operators_copy(&folder);
+    await_words(&operator, "0, 1, 2 report the application \"ledger\"");
+    await_words(&operator, "\nthis cluster orders requests\n").done();
     let expected = json!({"configured": "echo-sized", "name": "ledger", "program": null});
     assert_eq!(status_json(&operator)[0]["application"], expected);
 }

@@ -156,7 +156,6 @@ impl Guest<'_> {
             ("snapshot_write_ms", own_disk.longest_ms()),
             ("snapshot_write_hangs", own_disk.hangs().into()),
             ("answers_wait_for_disk", self.registers.files.answers_wait().into()),
-            ("durability_unset", self.setup.unset_durability.is_some().into()),
             ("crashed_in_order", request.map_or(0, |crash| crash.order.0)),
             ("crashed_by_client", request.map_or(0, |crash| crash.client.0.into())),
             ("crash_note", self.observed.crash.map_or(0, CrashNote::encode)),

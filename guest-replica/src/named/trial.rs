@@ -3,13 +3,16 @@
 //! After the seal there is no way back to the old program but a restore. The state comes from
 //! guests, so the program reads it as a locked [`Decoder`] (W9).
 //!
-//! A program may be years older than the command that tries it. So this exchange never changes:
+//! A program may be years older than the command that tries it. So this exchange only grows at its
+//! end. A program of release 0.7.0 exits at the last question.
 //!
 //! ```text
 //! program:  whether it is locked
 //! command:  whether there is a state | the number of its parts |
 //!           for each: whether it holds calls, its bytes
 //! program:  whether it has restored them | its application's name
+//! command:  a number, if it has one more question
+//! program:  whether clients may listen
 //! ```
 
 use std::io;
@@ -71,7 +74,21 @@ pub struct Trial<'a> {
 }
 
 /// Starts `program`, and has it load the state.
-pub fn run(program: &Path, Trial { state, recorded, user }: Trial<'_>) -> Result<(), Unfit> {
+pub fn run(program: &Path, trial: Trial<'_>) -> Result<(), Unfit> {
+    load(program, trial).map(drop)
+}
+
+/// Asks `program` whether clients may listen (N3). Returns `None` if it does not say.
+pub fn order_is_public(program: &Path) -> Result<Option<bool>, Unfit> {
+    let answer =
+        load(program, Trial::default())?.ask(Budget::new(0, TRIAL_ANSWER_BYTES), |channel| {
+            channel.send_number(0)?;
+            channel.flag()
+        });
+    Ok(answer.ok())
+}
+
+fn load(program: &Path, Trial { state, recorded, user }: Trial<'_>) -> Result<Decoder, Unfit> {
     let is_applications =
         |part: &&Arc<Part>| matches!(part.entry().kind, Kind::Application | Kind::Backlog);
     let parts: Vec<_> = state.into_iter().flatten().filter(is_applications).collect();
@@ -100,7 +117,7 @@ pub fn run(program: &Path, Trial { state, recorded, user }: Trial<'_>) -> Result
     if let Some(recorded) = recorded.filter(|recorded| !owner::may_use_state(recorded, &own)) {
         return Err(Unfit::OtherApplication { own, recorded: recorded.to_owned() });
     }
-    if has_restored { Ok(()) } else { Err(Unfit::RefusesState) }
+    if has_restored { Ok(decoder) } else { Err(Unfit::RefusesState) }
 }
 
 /// Whether [`run`] has started this process. If so, it now has a decoder's limits.
@@ -124,6 +141,8 @@ fn answer(channel: &mut Channel, make: &mut Factory) -> io::Result<()> {
     let has_restored = !has_state || restore_application(&mut *make(), &parts).is_ok();
     channel.send_flag(has_restored)?;
     channel.send_bytes(owner::name_of(make).as_bytes())?;
-    // The answer leaves at the next read, which ends when the command closes the channel.
+    // An answer leaves at the next read, which ends when the command closes the channel.
+    channel.number()?;
+    channel.send_flag(make().order_is_public())?;
     channel.number().map(drop)
 }

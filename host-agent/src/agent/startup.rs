@@ -17,9 +17,8 @@ use std::time::{Duration, Instant};
 use nix::sys::epoll::{EpollEvent, EpollFlags};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use shared_registers::advice::unset_durability;
 use shared_registers::cluster::{
-    Cluster, ConfigError, HostKeys, Paths, ServerSettings, load_keys, marks, names,
+    Cluster, ConfigError, HostKeys, Paths, ServerSettings, load_keys, names,
 };
 use shared_registers::crypto::MacKey;
 use shared_registers::ids::{Micros, Seq, ServerId};
@@ -71,15 +70,6 @@ impl Setup {
         let cluster = Cluster::load(&paths)?;
         let (me, _) = cluster.server(options.id)?;
         let settings = ServerSettings::load(&paths)?;
-        marks::check(&paths)?;
-        // Leave a mark for each setting that has its safer value, so that a later start notices if
-        // the setting's line gets lost.
-        for (key, is_strong) in marks::strengths(&cluster, &settings) {
-            if is_strong {
-                // A full disk must not prevent the start.
-                let _ = File::create_new(paths.had(key));
-            }
-        }
         let (order_keys, links) = load_host_keys(&paths.host_keys(me), &cluster, me)?;
         let clients = ClientFile {
             path: paths.host_keys(me).with_extension("clients"),
@@ -171,9 +161,6 @@ impl Agent {
     /// Returns an agent that is ready to serve, and its read file. The caller holds the lock.
     pub(super) fn start(mut setup: Setup, log: &mut Log<'_>) -> Result<(Agent, File), AgentError> {
         let (mut net, bell, signals) = setup.open_events(log)?;
-        if let Some(warning) = unset_durability(&setup.paths, &setup.cluster) {
-            log(Level::Error, &warning);
-        }
         let geometry = setup.cluster.geometry(setup.me);
         room::prepare(&setup.paths, geometry, log)?;
         let leftovers = Leftovers::find(&setup.paths, geometry);
@@ -303,7 +290,7 @@ fn apply_settings(
     let file = paths.server_toml();
     let mut say = |what: &str| log(Level::Info, &format!("{}: {what}", file.display()));
     if !settings.record_tags {
-        say("without `record_tags = true`, a power failure can alter a client's value unnoticed");
+        say("with `record_tags = false`, a power failure can alter a client's value unnoticed");
     }
     if settings.always_sync_first {
         host.always_sync_first();

@@ -140,6 +140,10 @@ impl Bucket {
 }
 
 impl Application for KeyValue {
+    fn order_is_public(&self) -> bool {
+        true
+    }
+
     fn application_name(&self) -> &str {
         "kv"
     }

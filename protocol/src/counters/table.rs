@@ -241,8 +241,6 @@ counters! {
             "The guest times one at a time.";
         requests_timed_us: Event, Resources, "0.3",
             "Total time from arrival to reply of the timed requests";
-        durability_unset: Flag, Resources, "0.3",
-            "1 if the coordination service runs without a durability line";
         rejuvenate_ms: Gauge, Repair, "0.4",
             "The period in which the guard replaces its guest, or 0",
             "It comes from the guard.";

@@ -7,6 +7,9 @@
 //! `docs/internals/protocol` has the rules that labels such as J1 name, and a glossary.
 
 use std::fmt;
+use std::io::{self, Read};
+
+use ring::digest::{Context, SHA256};
 
 /// What `application` in `cluster.toml` begins with if it names a program.
 const PREFIX: &str = "sha256:";
@@ -16,6 +19,19 @@ const PREFIX: &str = "sha256:";
 pub struct ProgramDigest(pub [u8; 32]);
 
 impl ProgramDigest {
+    /// Computes the digest of a program's file.
+    pub fn of(mut file: impl Read) -> io::Result<ProgramDigest> {
+        let mut digest = Context::new(&SHA256);
+        let mut buffer = vec![0; 64 << 10];
+        loop {
+            match file.read(&mut buffer)? {
+                0 => break,
+                length => digest.update(&buffer[..length]),
+            }
+        }
+        Ok(ProgramDigest(digest.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")))
+    }
+
     /// Reads a value of `application`. Returns `None` for a built-in application such as `log`, and
     /// for a malformed digest. People copy digests by hand, so upper case is accepted.
     pub fn from_application(application: &str) -> Option<ProgramDigest> {
@@ -39,5 +55,19 @@ impl ProgramDigest {
 impl fmt::Display for ProgramDigest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&hex::encode(self.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn j1_the_digest_is_that_of_sha256sum() {
+        let million = io::repeat(b'a').take(1_000_000);
+        assert_eq!(
+            ProgramDigest::of(million).unwrap().to_string(),
+            "cdc76e5c9914fb9281a1c7e284d73e67f1809a48a497200e046d39ccc7112cd0"
+        );
     }
 }

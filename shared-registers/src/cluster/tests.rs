@@ -73,6 +73,16 @@ fn e6_a_folder_with_other_keys_is_refused_but_its_text_can_be_read() {
 }
 
 #[test]
+fn a_line_whose_loss_would_weaken_a_promise_is_required() {
+    let without = |text: &str, key: &str| Cluster::parse(&text.replace(key, &format!("# {key}")));
+    let service = sample().replace("\"log\"", "\"coordination\"");
+    for (text, key) in [(&sample(), "durability"), (&service, "change_cap_ms")] {
+        assert!(without(text, key).unwrap_err().contains(&format!("`{key}`")), "{key}");
+    }
+    assert_eq!(without(&sample(), "change_cap_ms").unwrap().timing.change_cap_ms, 20_000);
+}
+
+#[test]
 fn a_wrong_key_is_named() {
     let cases = [
         ("f = 1", "f = 40", "f = 40"),

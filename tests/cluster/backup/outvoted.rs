@@ -95,7 +95,7 @@ fn u7_an_outvoted_server_warns_of_a_break_in_and_its_advice_saves_the_true_state
         .start();
     [Role::Guest, Role::Host].into_iter().for_each(|role| cluster.kill(role, 2));
     fs::write(cluster.folder.dir.join("server.toml"), "wall = \"none\"\n").unwrap();
-    let mut honest = server_run::command(&cluster.folder, 2, &[]).spawn();
+    let mut honest = server_run::command(&cluster.folder, 2, &["--replay"]).spawn();
     server_run::await_line(&mut honest, "is ready");
     let caller = Caller::new(&cluster.folder, 0);
     caller.invoke(KeyValue::put(b"owner", b"alice"));

@@ -58,7 +58,7 @@ fn a_bundle_has_one_partys_files_and_the_marker_only_once() {
     let files_of = |export: &str, install: &str| {
         let script = format!("rm -rf d; difato {export} --dir c | difato {install} - --dir d");
         // The installation derives these.
-        let script = format!("{script}; rm d/first-settings; rm -f d/.had-*");
+        let script = format!("{script}; rm d/first-settings; rm -f d/.had-clients");
         let script = format!("{script}; [ ! -e d/server.toml ] || rm d/backups.toml");
         (site.run(&script).done(), tree(&site.file("d")).join(" "))
     };

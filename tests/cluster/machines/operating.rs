@@ -147,7 +147,7 @@ fn a_server_of_plain_processes_moves_to_a_new_folder_with_its_records() {
     let (_permit, site) = (Permit::wait(), Site::new());
     site.init();
     // Processes that are started by hand need no such files.
-    site.run("rm c/server.toml c/.had-*").done();
+    site.run("rm c/server.toml").done();
     let start = |role, id| site.script(&format!("exec difato {role} --dir c --id {id}")).spawn();
     let old =
         Vec::from_iter((0..3).map(|id| ["guest-replica", "host-agent"].map(|it| start(it, id))));

@@ -65,6 +65,9 @@ fn the_folders_of_a_finished_0_7_need_no_migration() {
     let mut after = contents(folder.beside());
     // Every command that locks a folder adds the marks that it lacks.
     after.retain(|name, _| before.contains_key(name) || !name.ends_with(".had-clients"));
+    // It also removes the marks of the settings, which this release does not need.
+    let mut before = before;
+    before.retain(|name, _| after.contains_key(name) || !name.to_string_lossy().contains("/.had-"));
     assert_same(&after, &before, "migrate has changed files");
 
     let servers = start_ready(&folder, "s");

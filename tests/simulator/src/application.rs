@@ -29,6 +29,10 @@ pub(crate) fn new(coordination: bool, cluster: &ClusterId) -> Box<dyn Applicatio
 pub struct Tally(Digest);
 
 impl Application for Tally {
+    fn order_is_public(&self) -> bool {
+        true
+    }
+
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
         let id = message.id;
         self.0 = Digest::of(&[
@@ -58,6 +62,10 @@ impl Application for Tally {
 struct EndsLeases(RefCell<Service>);
 
 impl Application for EndsLeases {
+    fn order_is_public(&self) -> bool {
+        true
+    }
+
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
         self.0.get_mut().execute(message)
     }

@@ -23,6 +23,10 @@ struct Worker {
 }
 
 impl Application for Worker {
+    fn order_is_public(&self) -> bool {
+        true
+    }
+
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
         self.last_work = if message.payload == HEAVY { WORK_PER_CLIENT_TURN } else { 0 };
         Vec::new()

@@ -48,6 +48,10 @@ struct Newest {
 }
 
 impl Application for Newest {
+    fn order_is_public(&self) -> bool {
+        true
+    }
+
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
         let new = Counted { bytes: message.order.0.to_le_bytes(), _alive: ALIVE.with(Arc::clone) };
         self.chunks.push((Bytes::from_owner(new), None));

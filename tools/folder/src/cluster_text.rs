@@ -1,6 +1,5 @@
 //! Changes values in the text of a `cluster.toml`. Its comments and its layout stay as they are.
 
-mod lost_lines;
 pub mod planned;
 
 use std::collections::BTreeSet;
@@ -11,10 +10,9 @@ use client::generation::advance;
 use coordination::first_settings::{ClusterOrigin, FIRST_SPACES, FirstSettings, PREFIX};
 use coordination::{KeyId, Service};
 use coordination_client::key_file::KeyFile;
+use migration::relied::Fallback;
 use protocol::generation::SignedPlan;
-use shared_registers::cluster::{
-    Cluster, Paths, ProgramDigest, ServerAddresses, decode, marks, names,
-};
+use shared_registers::cluster::{Cluster, Paths, ProgramDigest, ServerAddresses, decode, names};
 use shared_registers::crypto::{ClusterId, PublicKey};
 use toml_edit::{DocumentMut, Item, Value};
 
@@ -34,9 +32,20 @@ impl ClusterText {
         text.cluster().map(|_| text)
     }
 
-    /// Takes the bytes of a file that any release has read, such as one from a backup.
+    /// Takes the bytes of a file that any release has read, such as one from a bundle.
     pub fn converted(bytes: &[u8]) -> Result<ClusterText> {
-        let conversion = migration::convert("cluster.toml", bytes).map_err(invalid)?;
+        ClusterText::converted_with(bytes, Fallback::AS_BEFORE)
+    }
+
+    /// As [`Self::converted`], for a file with which all servers begin anew, such as a backup's. A
+    /// missing line gets the value of a new cluster, because the file may have lost a strong one.
+    pub(crate) fn for_new_servers(bytes: &[u8]) -> Result<ClusterText> {
+        ClusterText::converted_with(bytes, Fallback::SAFE)
+    }
+
+    fn converted_with(bytes: &[u8], fallback: Fallback) -> Result<ClusterText> {
+        let conversion =
+            migration::convert_with("cluster.toml", bytes, fallback).map_err(invalid)?;
         ClusterText::new(conversion.as_ref().map_or(bytes, |conversion| &conversion.bytes))
     }
 
@@ -47,18 +56,13 @@ impl ClusterText {
         }
     }
 
-    /// Reads a folder's file, with the lines that it has lost and that the folder has [`kept`].
+    /// Reads a folder's file, with first settings that it has lost and that the folder has
+    /// [`kept`].
     pub fn load(paths: &Paths) -> Result<ClusterText> {
         let path = paths.cluster_toml();
         let mut text = ClusterText::new(&read_current(paths, &path)?)?;
         if text.origin()?.lacks_first_settings(&text.0) {
             text.mend(&[&kept::read_copy(paths)], &SpaceKeys::read(paths).unwrap_or_default())?;
-        }
-        if paths.had("durability").exists() && marks::lacks_key(&path, "durability") {
-            text.edit(|file| {
-                set(&mut file["limits"]["durability"], "disk");
-                Ok(())
-            })?;
         }
         Ok(text)
     }
@@ -139,6 +143,11 @@ impl ClusterText {
         self.origin()?.first_settings(&self.0).map_err(|it| invalid(it.to_string()))
     }
 
+    /// Whether the id shows it. Each cluster with first settings began so, even if they are lost.
+    pub(crate) fn began_syncing_first(&self) -> bool {
+        !matches!(self.first_settings(), Ok(None))
+    }
+
     /// The coordination service before its first request.
     pub(crate) fn first_state(&self) -> Result<Service> {
         let make = self.origin()?.first_state(&self.0);
@@ -206,7 +215,6 @@ impl ClusterText {
             }
             Ok(())
         })?;
-        self.take_lost_lines(operators)?;
         self.mend(&[&operators.0], &SpaceKeys::default())
     }
 

@@ -1,7 +1,6 @@
-//! The files that outlast an edit of the settings: the copy of the first settings (U11), and the
-//! marks `.had-KEY` (R10). They derive from the folder's other files, and so are in no bundle.
+//! The files that outlast a loss in the settings: the copy of the first settings (U11), and the
+//! mark of `clients.toml`. They derive from the folder's other files, and so are in no bundle.
 
-use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -9,19 +8,14 @@ use std::{fs, io};
 use anyhow::Result;
 use client::directory;
 use coordination::first_settings::{COPY, ClusterOrigin};
+use migration::relied;
 use nix::unistd::Uid;
-use shared_registers::cluster::{Paths, ServerSettings, Wall, decode, marks};
+use shared_registers::cluster::{Paths, decode};
 
 use crate::cluster_text::ClusterText;
 use crate::files::{cannot_replace, read_text};
 use crate::state::read_whole;
 use crate::{Folder, folder, steps};
-
-/// The mark of any wall, which the guard reads (W8), and that of the wall `vm`.
-pub(crate) const WALL: &str = "wall";
-pub(crate) const VM: &str = "vm";
-/// The mark of `clients.toml`, which clients read.
-pub(crate) const CLIENTS: &str = "clients";
 
 pub fn copy_path(paths: &Paths) -> PathBuf {
     paths.dir().join(COPY)
@@ -43,32 +37,35 @@ pub(crate) fn update(paths: &Paths) -> Result<()> {
         folder::write(paths, &copy_path(paths), copy.as_bytes())?;
     }
     if directory::load(paths).is_ok_and(|clients| clients.version > 0) {
-        mark(paths, CLIENTS)?;
+        mark_clients(paths)?;
     }
-    // A client's folder has no such file, and no use for the other marks.
-    let server = ServerSettings::load(paths).ok().filter(|_| paths.server_toml().exists());
-    let Some(server) = server else { return Ok(()) };
-    let is_vm = server.wall == Some(Wall::Vm);
-    if server.wall.is_some() && !is_vm && paths.had(VM).exists() {
-        steps::remove(&paths.had(VM))?;
-    }
-    let walls = [(WALL, server.wall > Some(Wall::None)), (VM, is_vm)];
-    let all = marks::strengths(&text.cluster()?, &server).into_iter().chain(walls);
-    all.filter(|(_, is_strong)| *is_strong).try_for_each(|(key, _)| mark(paths, key))
+    remove_old_marks(paths)
 }
 
-pub(crate) fn mark(paths: &Paths, key: &str) -> Result<()> {
-    let path = paths.had(key);
+/// Removes the marks of earlier releases, once `server.toml` says all that a migration would take
+/// from them. They would otherwise speak for settings that have changed since.
+fn remove_old_marks(paths: &Paths) -> Result<()> {
+    let marks = relied::MARKS.map(|name| paths.dir().join(name));
+    let settings: toml::Table =
+        read_text(&paths.server_toml()).ok().and_then(|text| text.parse().ok()).unwrap_or_default();
+    if !relied::SERVER_KEYS.iter().all(|key| settings.contains_key(*key)) {
+        return Ok(());
+    }
+    let mut present = marks.iter().filter(|mark| mark.exists());
+    present.try_for_each(|mark| steps::remove(mark).map_err(|error| cannot_replace(mark, error)))
+}
+
+/// Notes that the folder has a `clients.toml`, so that clients notice its loss.
+pub(crate) fn mark_clients(paths: &Paths) -> Result<()> {
+    let path = paths.clients_mark();
     if path.exists() {
         return Ok(());
     }
-    match steps::create(&path, b"", 0o666).and_then(|_| steps::sync_parent(paths.dir())) {
-        // A host agent that starts makes its marks without the lock.
-        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(cannot_replace(&path, error)),
-        _ => Ok(()),
-    }
+    let created = steps::create(&path, b"", 0o666).and_then(|_| steps::sync_parent(paths.dir()));
+    created.map_err(|error| cannot_replace(&path, error))
 }
 
+/// Whether this is the mark of `clients.toml`, or a mark of an earlier release.
 pub(crate) fn is_mark(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".had-"))
 }

@@ -88,6 +88,7 @@ const KINDS: &[(&str, &[Rule])] = &[
     ("registers/#/read",         &[Secret, State, InServerBundle]),
     ("registers/#/write",        &[Secret, State, InServerBundle]),
     ("registers/#/tags",         &[Secret, State, InServerBundle]),
+    ("registers/#/program",      &[State, InServerBundle]),
     ("registers/#/continued",    &[State]),
     ("registers/#*",             &[Secret, State, EndsAtSwitch]),
     ("snapshots/#.disk",         &[Secret, State, InServerBundle, EndsAtSwitch]),

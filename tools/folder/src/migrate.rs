@@ -12,11 +12,13 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use migration::relied::{self, Fallback, Traces};
 use migration::settings::{self, SmallRings};
 use migration::{Cause, Conversion};
 use shared_registers::cluster::{ClientKeys, Cluster, OperatorKeys, Paths};
 use shared_registers::crypto::{PublicKey, Secret};
 use shared_registers::ids::ServerId;
+use shared_registers::limits::MAX_SERVERS;
 use zeroize::Zeroizing;
 
 use self::admin_key::Choice;
@@ -62,7 +64,7 @@ pub struct Outcome {
 
 /// Says what [`run`] would change. It takes no lock, so the folder's server may run.
 pub fn check(dir: &Path) -> Result<Findings> {
-    Ok(Survey::of(&Paths::new(dir))?.findings)
+    Ok(Survey::of(&Paths::new(dir), Age::Used)?.findings)
 }
 
 /// Migrates a folder in which no server runs. `admin_key` is the one that another folder has made.
@@ -80,22 +82,29 @@ pub fn run(dir: &Path, admin_key: Option<PublicKey>) -> Result<Outcome> {
     }
     let _processes = Folder::lock_processes(&paths)?;
     Folder::become_owner(dir)?;
-    apply(locked, Choice::GivenOrNew(admin_key))
+    apply(locked, Choice::GivenOrNew(admin_key), Age::Used)
 }
 
 /// Migrates the files of a bundle or of saved keys, in a new folder that nobody has locked. It
 /// makes no admin key, because the cluster may have got one since these files were packed.
 pub(crate) fn unpacked(paths: &Paths) -> Result<()> {
-    apply(Folder::lock_host(paths.dir())?, Choice::Unchanged).map(drop)
+    apply(Folder::lock_host(paths.dir())?, Choice::Unchanged, Age::New).map(drop)
 }
 
 /// As [`unpacked`], for the one folder of a new cluster that continues an old one.
 pub(crate) fn restored(paths: &Paths) -> Result<()> {
-    apply(Folder::lock_host(paths.dir())?, Choice::GivenOrNew(None)).map(drop)
+    apply(Folder::lock_host(paths.dir())?, Choice::GivenOrNew(None), Age::New).map(drop)
 }
 
-fn apply(locked: LockedFolder<Paths>, choice: Choice) -> Result<Outcome> {
-    let survey = Survey::of(&locked)?;
+/// Whether servers may have run in a folder, and so relied on what its settings leave out.
+#[derive(Clone, Copy)]
+enum Age {
+    Used,
+    New,
+}
+
+fn apply(locked: LockedFolder<Paths>, choice: Choice, age: Age) -> Result<Outcome> {
+    let survey = Survey::of(&locked, age)?;
     let mut config = ClusterText::new(&survey.files[CONFIG])?;
     let folder = locked.with_cluster(config.cluster()?);
     let admin_key = choice.decide(&folder, survey.files.get("keys/admin.key"))?;
@@ -156,11 +165,14 @@ struct Survey {
 }
 
 impl Survey {
-    fn of(paths: &Paths) -> Result<Survey> {
+    fn of(paths: &Paths, age: Age) -> Result<Survey> {
         let config = read_config(paths)?;
         let mut survey =
             Survey { files: BTreeMap::new(), changed: Vec::new(), findings: Findings::default() };
-        survey.convert(CONFIG.to_owned(), config.clone());
+        let has = |name: &str| paths.dir().join(name).exists();
+        let traces = Traces { has: &has, servers: MAX_SERVERS };
+        let fallback = traces.fallback(migration::has_fixed_operator_key(&config));
+        survey.convert(CONFIG.to_owned(), config.clone(), fallback);
         let names = kinds::list(paths).map_err(|error| {
             let at = paths.dir().display();
             bad_input(format!("cannot list the files of {at}: {error}; run this as their owner"))
@@ -168,7 +180,7 @@ impl Survey {
         for name in names.into_iter().filter(|name| name != CONFIG && migration::concerns(name)) {
             let path = paths.dir().join(&name);
             match read_whole(&path) {
-                Ok(bytes) => survey.convert(name, bytes),
+                Ok(bytes) => survey.convert(name, bytes, fallback),
                 Err(error) if is_denied(&error) => survey.cannot_read(paths, name, &error),
                 // No release has read a folder, a broken link or a huge file in this place.
                 Err(error) if !path.is_file() || is_too_large(&error) => {}
@@ -179,10 +191,12 @@ impl Survey {
         let folder = Folder { paths: paths.clone(), cluster: text.cluster()? };
         survey.derive_operator_key(&folder, migration::has_fixed_operator_key(&config))?;
         survey.raise_payload()?;
-        // Record tags stay on without their line, if they ever were on (R10).
-        if !text.began_syncing_first() && !paths.had("record_tags").exists() {
-            survey.switch_tags_on(&folder);
-        }
+        let lines = match age {
+            Age::Used => traces.server_lines(text.began_syncing_first()),
+            Age::New if folder.hosts().next().is_some() => relied::safe_server_lines(),
+            Age::New => Vec::new(),
+        };
+        survey.complete_server_settings(paths, lines);
         Ok(survey)
     }
 
@@ -193,12 +207,13 @@ impl Survey {
         }
     }
 
-    fn convert(&mut self, name: String, bytes: Zeroizing<Vec<u8>>) {
-        match migration::convert(&name, &bytes) {
+    fn convert(&mut self, name: String, bytes: Zeroizing<Vec<u8>>, fallback: Fallback) {
+        match migration::convert_with(&name, &bytes, fallback) {
             Ok(None) => drop(self.files.insert(name, bytes)),
             Ok(Some(Conversion { bytes, causes })) => {
-                let is_fixed = |cause| matches!(cause, Cause::FixedKeys | Cause::GuestSecrets);
-                self.findings.has_fixed_keys |= causes.iter().copied().any(is_fixed);
+                let is_fixed =
+                    |cause: &Cause| matches!(cause, Cause::FixedKeys | Cause::GuestSecrets);
+                self.findings.has_fixed_keys |= causes.iter().any(is_fixed);
                 self.findings.required.extend(causes.iter().map(|cause| format!("{name} {cause}")));
                 self.set(&name, bytes.as_slice());
             }
@@ -269,17 +284,15 @@ impl Survey {
         Ok(())
     }
 
-    fn switch_tags_on(&mut self, folder: &Folder) {
+    fn complete_server_settings(&mut self, paths: &Paths, lines: Vec<(&str, toml_edit::Value)>) {
         let old = match self.files.get(SERVER) {
             Some(bytes) => shared_registers::cluster::decode(bytes).ok(),
             // A file that is there but was not read must stay.
-            None => folder.paths.server_toml().symlink_metadata().is_err().then(String::new),
+            None => paths.server_toml().symlink_metadata().is_err().then(String::new),
         };
-        let has_server = folder.hosts().next().is_some();
-        if let Some(text) =
-            old.filter(|_| has_server).and_then(|old| settings::with_record_tags(&old))
-        {
-            self.findings.optional.push(format!("{SERVER} lacks `record_tags`"));
+        if let Some((text, added)) = old.and_then(|old| relied::complete_server(&old, lines)) {
+            let finding = |line| format!("{SERVER} {}", Cause::Lacks(line));
+            self.findings.required.extend(added.into_iter().map(finding));
             self.set(SERVER, text);
         }
     }

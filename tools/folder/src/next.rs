@@ -89,10 +89,10 @@ impl SwitchLock {
         let paths = staging::begin(&self.paths)?;
         let own = stays.then(|| ClusterText::load(&self.paths)).transpose()?;
         let settings = file.next_settings(own.as_ref())?;
-        settings.check_marks(&self.paths)?;
         add_file(&paths, &paths.cluster_toml(), settings.as_bytes())?;
         if stays {
-            Settings::default().or_file(&self.paths)?.keep_wall(&self.paths, me)?;
+            // A mistake in the file would keep the server from starting after the seal.
+            Settings::default().or_file(&self.paths)?;
         }
         // A host that joins again may have kept a file with a weaker wall.
         let chosen = file.attachment.server_settings.as_deref().filter(|_| !stays);
@@ -103,7 +103,8 @@ impl SwitchLock {
                 true => server_settings::always_syncs_first(&self.paths),
                 false => file.attachment.always_sync_first,
             };
-            server_settings::write(&paths, chosen, syncs_first)?;
+            let own = server_settings::of_host(&self.paths);
+            server_settings::write(&paths, chosen.or(own.as_deref()), syncs_first)?;
         }
         if file.plan().origin == Origin::Nothing {
             creation::mark_fresh(&paths, me)?;
@@ -166,7 +167,8 @@ impl NextFolder<'_> {
 
     /// Gives the server the state of a backup.
     pub fn restore(&self, backup: &Backup) -> Result<()> {
-        backup.restore(self.target(), self.file.plan().time)
+        backup.restore(self.target(), self.file.plan().time)?;
+        Ok(crate::programs::restore_note(self.target(), &backup.archive.header.noted_programs)?)
     }
 
     /// Lets the server start from the sealed state, which its store has.

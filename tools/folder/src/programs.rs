@@ -11,12 +11,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Result;
-use guest_replica::named::{SIGNATURE, digest_of};
+use guard::program_note;
+use guest_replica::named::SIGNATURE;
 use memchr::memmem;
 use shared_registers::cluster::{Cluster, Paths, ProgramDigest};
+use shared_registers::ids::ServerId;
 
 use crate::error::bad_input;
 use crate::files::cannot_replace;
+use crate::new_folder::add_file;
 use crate::shell::quote_path;
 use crate::{LockedFolder, folder, steps};
 
@@ -65,7 +68,11 @@ impl Program {
                 "is not a DifATo application, or does not call `launch_sandboxed`"
             }));
         }
-        Ok(Program { digest: digest_of(&bytes[..])?, bytes: Arc::new(bytes), path: path.into() })
+        Ok(Program {
+            digest: ProgramDigest::of(&bytes[..])?,
+            bytes: Arc::new(bytes),
+            path: path.into(),
+        })
     }
 
     /// The folder's copy of a program, unless that is missing or damaged.
@@ -144,6 +151,25 @@ fn needed(paths: &Paths, digest: ProgramDigest, remedy: &str) -> anyhow::Error {
         digest.short(),
         path.display()
     ))
+}
+
+/// The lines of a server's note for a backup, if the cluster does not name its program (J11).
+pub(crate) fn noted(paths: &Paths, cluster: &Cluster) -> Vec<String> {
+    let servers = ServerId::all(cluster.n()).filter(|_| cluster.program().is_none());
+    let mut notes = servers.filter_map(|id| program_note::read(paths, id).ok());
+    let note = notes.find(|note| !note.is_empty()).unwrap_or_default();
+    note.into_iter().map(ProgramDigest::to_application).collect()
+}
+
+/// Gives a restored server the note of its backup, unless the restore has named a program (J7).
+pub(crate) fn restore_note(
+    (paths, cluster, id): (&Paths, &Cluster, ServerId),
+    lines: &[String],
+) -> io::Result<()> {
+    if lines.is_empty() || cluster.program().is_some() {
+        return Ok(());
+    }
+    add_file(paths, &paths.program_note(id), (lines.join("\n") + "\n").as_bytes())
 }
 
 impl LockedFolder<Paths> {

@@ -23,7 +23,7 @@ use crate::files::cannot_replace;
 use crate::plan_file::PlanFile;
 use crate::space_keys::SpaceKeys;
 use crate::state::read_whole;
-use crate::{Folder, LockedFolder, clients, folder, kept, steps};
+use crate::{Folder, LockedFolder, clients, folder, steps};
 
 pub(crate) const FILE: &str = "keys/spaces/revived";
 
@@ -163,7 +163,7 @@ impl LockedFolder<Paths> {
             return Ok(());
         }
         // The list goes last, so that a second run still finds its reason to remove the others.
-        let files = [self.had(kept::CLIENTS), directory::path(self), list];
+        let files = [self.clients_mark(), directory::path(self), list];
         for file in acceptor::files(self).into_iter().chain(files) {
             steps::remove(&file).map_err(|error| cannot_replace(&file, error))?;
         }

@@ -288,9 +288,6 @@ impl SavedKeys {
             // Another folder's run has taken the place of this one's.
             folder.end_replacing_keys()?;
         }
-        if ClusterText::load(&folder.paths)?.check_marks(&folder.paths).is_err() {
-            folder.edit(|text| text.take_lost_lines(&self.settings()?))?;
-        }
         // Any later version is derived from the signed list.
         if directory::load(&folder.paths)?.version == 0 {
             steps::remove(&directory::path(&folder.paths))?;

@@ -13,9 +13,7 @@ use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::User;
 use protocol::roster::GuestPublics;
-use shared_registers::cluster::{
-    Cluster, HostKeys, Paths, Retired, ServerSettings, load_keys, marks,
-};
+use shared_registers::cluster::{Cluster, HostKeys, Paths, Retired, ServerSettings, load_keys};
 use shared_registers::ids::ServerId;
 
 use crate::bundle::{Bundle, Party, Writer};
@@ -108,7 +106,6 @@ fn check_files(paths: &Paths, id: ServerId) -> Result<()> {
     load_keys::<GuestPublics>(&paths.guest_keys(id))?;
     ServerSettings::load(paths)?;
     ClusterText::load(paths)?.first_settings()?;
-    marks::check(paths)?;
     Retired::load(paths)?;
     clients::check_list(paths)
 }

@@ -3,17 +3,17 @@
 use std::io;
 
 use anyhow::Result;
+use guard::settings::default_wall;
 use shared_registers::cluster::{Paths, ServerSettings, Wall};
-use shared_registers::ids::ServerId;
 use toml_edit::{DocumentMut, value};
 
 use crate::files::read_settings;
-use crate::kept;
 use crate::new_folder::add_file;
 
 const NEW: &str = "\
 # Settings of the DifATo server on this machine. Copy this file to each host. Hosts may differ.
 # After a change, restart the server. See docs/reference/configuration.md.
+# A missing line means the safe value.
 
 # What keeps the guest from its host: \"sandbox\", \"vm\" (QEMU and KVM), or \"none\".
 wall = \"sandbox\"
@@ -60,32 +60,24 @@ pub(crate) fn write(
 ) -> io::Result<()> {
     let mut text = chosen.map_or_else(|| default_text(always_sync_first), str::to_owned);
     if let Ok(mut file) = text.parse::<DocumentMut>()
-        && always_sync_first
         && !file.contains_key("always_sync_first")
     {
-        file["always_sync_first"] = value(true);
+        file["always_sync_first"] = value(always_sync_first);
         text = file.to_string();
     }
     add_file(paths, &paths.server_toml(), text.as_bytes())
 }
 
-/// The text of a folder's settings for another folder, with the lines that it has lost and that the
-/// folder has [`kept`]. `None` if it has lost none, or has a mistake.
+/// The text of a folder's settings for another folder, with the wall `vm` that this folder keeps
+/// without its line. `None` if the file says all, or has a mistake.
 pub fn completed(paths: &Paths) -> Result<Option<String>> {
-    let Ok(settings) = ServerSettings::load(paths) else { return Ok(None) };
-    let mut file = read_file(paths)?;
-    let before = file.len();
-    for (key, is_on, on) in [
-        ("wall", paths.had(kept::VM).exists(), value("vm")),
-        ("wall", paths.had(kept::WALL).exists(), value("sandbox")),
-        ("record_tags", settings.record_tags, value(true)),
-        ("always_sync_first", settings.always_sync_first, value(true)),
-    ] {
-        if is_on {
-            file.entry(key).or_insert(on);
-        }
+    let names_no_wall = ServerSettings::load(paths).is_ok_and(|settings| settings.wall.is_none());
+    if !names_no_wall || default_wall(paths) != Wall::Vm {
+        return Ok(None);
     }
-    Ok((file.len() > before).then(|| file.to_string()))
+    let mut file = read_file(paths)?;
+    file["wall"] = value("vm");
+    Ok(Some(file.to_string()))
 }
 
 fn read_file(paths: &Paths) -> Result<DocumentMut> {
@@ -95,9 +87,7 @@ fn read_file(paths: &Paths) -> Result<DocumentMut> {
 
 /// The text of a folder's settings, if the defaults would have a weaker wall.
 pub fn with_wall_vm(paths: &Paths) -> Result<Option<String>> {
-    let named = ServerSettings::load(paths)?.wall;
-    let is_vm = named.map_or_else(|| paths.had(kept::VM).exists(), |wall| wall == Wall::Vm);
-    if !is_vm {
+    if ServerSettings::load(paths)?.wall.unwrap_or_else(|| default_wall(paths)) != Wall::Vm {
         return Ok(None);
     }
     let text = completed(paths)?.map_or_else(|| read_settings(paths, &paths.server_toml()), Ok)?;
@@ -105,13 +95,10 @@ pub fn with_wall_vm(paths: &Paths) -> Result<Option<String>> {
     Ok(Some(migration::escape_invisible(&text).unwrap_or(text)))
 }
 
-/// As [`with_wall_vm`], on a host. If its file names no wall or has a mistake, its last guest counts.
-pub fn of_host(paths: &Paths, servers: usize) -> Option<String> {
-    if ServerSettings::load(paths).is_ok_and(|settings| settings.wall.is_some()) {
-        return with_wall_vm(paths).unwrap_or_default();
-    }
-    let had_machine = |id| guard::machine::archive(paths, id).exists();
-    ServerId::all(servers).any(had_machine).then(|| with_wall(Wall::Vm))
+/// As [`with_wall_vm`], on a host. If its file has a mistake, its last guest counts.
+pub fn of_host(paths: &Paths) -> Option<String> {
+    with_wall_vm(paths)
+        .unwrap_or_else(|_| (default_wall(paths) == Wall::Vm).then(|| with_wall(Wall::Vm)))
 }
 
 /// The folder of the image, if these settings name one.

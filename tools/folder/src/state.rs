@@ -168,8 +168,9 @@ fn archive_of(
         keys: Vec::new(),
         publics: clients::first_publics(paths, cluster),
         always_sync_first: server_settings::always_syncs_first(paths),
-        server_settings: server_settings::of_host(paths, cluster.n()),
+        server_settings: server_settings::of_host(paths),
         knows_lost_lines: true,
+        noted_programs: crate::programs::noted(paths, cluster),
     };
     Ok(Archive {
         format: Format::Two,

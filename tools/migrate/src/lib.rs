@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 
 mod fixed_keys;
+pub mod relied;
 pub mod settings;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ use toml::Table;
 use zeroize::Zeroizing;
 
 pub use crate::fixed_keys::{guest_file, has_fixed_operator_key};
+use crate::relied::Fallback;
 pub use crate::text::{escape_invisible, transcode};
 
 /// The file whose presence was a setting up to release 0.7.0. Saved keys may still have it.
@@ -37,7 +39,7 @@ pub struct Conversion {
 }
 
 /// Why a file needs a conversion. Its text continues a sentence that begins with the file's name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// The file is in the named encoding.
     Encoding(&'static str),
@@ -49,6 +51,8 @@ pub enum Cause {
     FixedKeys,
     /// A guest's key file has secrets.
     GuestSecrets,
+    /// The file lacks this line.
+    Lacks(String),
 }
 
 impl fmt::Display for Cause {
@@ -65,6 +69,7 @@ impl fmt::Display for Cause {
             ),
             Cause::FixedKeys => f.write_str("lacks `guest_keys = \"expiring\"`"),
             Cause::GuestSecrets => f.write_str("has a guest's fixed keys"),
+            Cause::Lacks(line) => write!(f, "lacks `{line}`"),
         }
     }
 }
@@ -114,6 +119,19 @@ pub fn concerns(name: &str) -> bool {
 /// The file is not in the present form, but no earlier release could read it either. It must stay
 /// as it is, because it may be all that is left of a key. The error quotes no key.
 pub fn convert(name: &str, bytes: &[u8]) -> Result<Option<Conversion>, String> {
+    convert_with(name, bytes, Fallback::AS_BEFORE)
+}
+
+/// As [`convert`], with the values for the lines that a `cluster.toml` lacks.
+///
+/// # Errors
+///
+/// Those of [`convert`].
+pub fn convert_with(
+    name: &str,
+    bytes: &[u8],
+    fallback: Fallback,
+) -> Result<Option<Conversion>, String> {
     let Some(form) = Form::of(name) else { return Ok(None) };
     let mut text = text::as_read_before(bytes)?;
     let mut causes: Vec<_> = misreading(form, bytes, &text)?.into_iter().collect();
@@ -125,6 +143,12 @@ pub fn convert(name: &str, bytes: &[u8]) -> Result<Option<Conversion>, String> {
     if let Some((new, cause)) = change {
         text = Zeroizing::new(new);
         causes.push(cause);
+    }
+    if form == Form::Cluster
+        && let Some((new, lines)) = relied::complete_cluster(&text, fallback)
+    {
+        text = Zeroizing::new(new);
+        causes.extend(lines.into_iter().map(Cause::Lacks));
     }
     let bytes = Zeroizing::new(text.as_bytes().to_vec());
     Ok((!causes.is_empty()).then_some(Conversion { bytes, causes }))

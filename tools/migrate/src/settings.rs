@@ -2,7 +2,7 @@
 
 use coordination::limits::LARGE_MESSAGE_BYTES;
 use shared_registers::cluster::{Cluster, Limits};
-use toml_edit::{DocumentMut, Item, value};
+use toml_edit::{DocumentMut, Item};
 
 /// The rings of a cluster cannot hold the largest request, and its register files cannot grow.
 #[derive(Debug, PartialEq, Eq)]
@@ -48,14 +48,4 @@ fn set_limit(file: &mut DocumentMut, key: &str, bytes: u64) {
         *new.decor_mut() = old.decor().clone();
     }
     *line = Item::Value(new);
-}
-
-/// The text of `server.toml` with record tags, unless the operator has chosen a value.
-pub fn with_record_tags(text: &str) -> Option<String> {
-    let mut file: DocumentMut = text.parse().ok()?;
-    if file.contains_key("record_tags") {
-        return None;
-    }
-    file["record_tags"] = value(true);
-    Some(file.to_string())
 }

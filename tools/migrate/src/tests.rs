@@ -1,6 +1,7 @@
-use shared_registers::cluster::Cluster;
+use shared_registers::cluster::{Cluster, Durability};
 
-use super::settings::{SmallRings, for_new_registers, with_large_payload, with_record_tags};
+use super::relied::{Traces, complete_server};
+use super::settings::{SmallRings, for_new_registers, with_large_payload};
 use super::*;
 
 const TEXT: &str = "# für Zürich\nf = 1\n";
@@ -21,7 +22,8 @@ fn changed(name: &str, bytes: impl AsRef<[u8]>) -> Option<(String, Vec<Cause>)> 
 fn cluster_toml(ring_bytes: u64) -> String {
     format!(
         "# first-settings: level=0002\ncluster_id = \"{}\"\nf = 0\nclients = 1\napplication = \
-         \"coordination\"\n\n[limits]\nmax_payload_bytes = 2097152 # ours\nring_bytes = \
+         \"coordination\"\n\n[timing]\nchange_cap_ms = 600\n\n[limits]\ndurability = \
+         \"disk\"\nmax_payload_bytes = 2097152 # ours\nring_bytes = \
          {ring_bytes}\n\n[[server]]\nid = 0\ntrusted = \"127.0.0.1:1\"\n\
          payload = \"127.0.0.1:2\"\n",
         "ab".repeat(32)
@@ -34,11 +36,11 @@ fn every_encoding_of_earlier_releases_becomes_the_same_text() {
     let [little, big] = ["UTF-16LE", "UTF-16BE"].map(Cause::Encoding);
     let latin_1 = |text: &str| text.chars().map(|character| character as u8).collect();
     let all: [(Vec<u8>, Cause); 10] = [
-        (utf_16(&marked, u16::to_le_bytes), little),
-        (utf_16(&marked, u16::to_be_bytes), big),
-        (utf_16(TEXT, u16::to_le_bytes), little),
+        (utf_16(&marked, u16::to_le_bytes), little.clone()),
+        (utf_16(&marked, u16::to_be_bytes), big.clone()),
+        (utf_16(TEXT, u16::to_le_bytes), little.clone()),
         (utf_16(TEXT, u16::to_be_bytes), big),
-        ([utf_16(TEXT, u16::to_le_bytes), b"\n".to_vec()].concat(), little),
+        ([utf_16(TEXT, u16::to_le_bytes), b"\n".to_vec()].concat(), little.clone()),
         (latin_1(TEXT), Cause::Encoding("Latin-1")),
         (latin_1(&TEXT.replace("f =", "f\u{a0}=")), Cause::Encoding("Latin-1")),
         (TEXT.replace('\n', "\r").into(), Cause::Invisible),
@@ -47,7 +49,8 @@ fn every_encoding_of_earlier_releases_becomes_the_same_text() {
     ];
     for (bytes, cause) in all {
         for name in ["server.toml", "keys/client-1.key", "keys/spaces/etcd.next"] {
-            assert_eq!(changed(name, &bytes), Some((TEXT.to_owned(), vec![cause])), "{bytes:?}");
+            let expected = Some((TEXT.to_owned(), vec![cause.clone()]));
+            assert_eq!(changed(name, &bytes), expected, "{bytes:?}");
         }
         assert_eq!(changed("keys/host-0.clients", &bytes), None);
     }
@@ -137,8 +140,50 @@ fn the_payload_grows_if_the_rings_hold_it_or_are_made_anew() {
     }
 }
 
+/// Calls `look` with the traces of a folder that has these files.
+fn with_files<T>(files: &str, look: impl FnOnce(&Traces<'_>) -> T) -> T {
+    look(&Traces { has: &|name| files.split(' ').any(|file| file == name), servers: 3 })
+}
+
 #[test]
-fn record_tags_are_switched_on_unless_the_operator_has_chosen() {
-    assert_eq!(with_record_tags("wall = 'none'\n").unwrap(), "wall = 'none'\nrecord_tags = true\n");
-    assert_eq!(with_record_tags("record_tags = false"), None);
+fn a_weak_value_is_written_only_if_an_earlier_release_has_run_with_it() {
+    let all = "wall = \"none\", record_tags = true, always_sync_first = false";
+    let marked = "registers/1/read registers/1/tags .had-record_tags";
+    for (files, text, has_first_settings, added) in [
+        ("registers/1/read", "", false, all),
+        ("registers/1/read", "", true, "wall = \"none\""),
+        (
+            "registers/1/read",
+            "wall = 'vm'\nrecord_tags = false\nalways_sync_first = true",
+            false,
+            "",
+        ),
+        (&format!("{marked} .had-wall"), "", false, "always_sync_first = false"),
+        (&format!("{marked} snapshots/1.disk .had-always_sync_first"), "", false, ""),
+        (".had-wall .had-vm", "", false, "wall = \"vm\""),
+        ("registers/1/read registers/1/tags", "", false, ""),
+        ("registers/1/fresh", "", false, ""),
+    ] {
+        let lines = with_files(files, |traces| traces.server_lines(has_first_settings));
+        let found = complete_server(text, lines).map(|(_, added)| added.join(", "));
+        assert_eq!(found.unwrap_or_default(), added, "{files}");
+    }
+}
+
+#[test]
+fn a_lost_line_of_the_cluster_gets_the_value_that_the_folder_has_had() {
+    let whole = changed("cluster.toml", cluster_toml(64 << 20)).unwrap().0;
+    let lost = whole.replace("[timing]\nchange_cap_ms", "#").replace("durability", "#");
+    for (files, durability, cap_ms) in [
+        (".had-wall", Durability::Process, 20_000),
+        ("registers/0/read", Durability::Process, 20_000),
+        (".had-durability .had-change_cap_ms", Durability::Disk, 600),
+        ("registers/0/read registers/0/tags", Durability::Disk, 600),
+    ] {
+        let fallback = with_files(files, |traces| traces.fallback(false));
+        let new = convert_with("cluster.toml", lost.as_bytes(), fallback).unwrap().unwrap().bytes;
+        let Cluster { limits, timing, .. } = Cluster::parse(str::from_utf8(&new).unwrap()).unwrap();
+        assert_eq!((limits.durability, timing.change_cap_ms), (durability, cap_ms), "{files}");
+        assert_eq!(changed("cluster.toml", &new), None);
+    }
 }

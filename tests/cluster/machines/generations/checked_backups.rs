@@ -158,38 +158,6 @@ fn g9_a_hosts_backup_with_keys_restores_with_saved_keys_that_have_older_or_newer
 }
 
 #[test]
-fn r10_a_restore_takes_lost_lines_from_the_folder_or_the_saved_keys() {
-    let fleet = Fleet::encrypted();
-    let lose = "sed -i '/^change_cap_ms/d; /^durability/d'";
-    let lost = "lost its `change_cap_ms` line";
-    let assert_whole = |dir: &str| {
-        let text = fleet.run(&format!("cat {dir}/cluster.toml"));
-        assert!(text.contains("\nchange_cap_ms = 600") && text.contains("\ndurability = \"disk\""));
-    };
-    fleet.run(&format!("{lose} $M0/cluster.toml; rm $M0/.had-durability"));
-    assert_refused(&fleet.try_run("difato backup --dir $M0 bare"), 3, lost);
-    for command in ["difato backup --check bare", "difato restore bare --dir weak"] {
-        let said = fleet.try_run(command);
-        assert!(said.code == Some(0) && said.stderr.contains("no `durability` line"), "{said}");
-    }
-    fleet.run("difato restore bare --dir saved --keys cluster.keys");
-    assert_whole("saved");
-    fleet.run("back-up monday; difato restore monday --dir fetched");
-    assert_whole("fetched");
-
-    fleet.run(&format!(
-        "difato cluster restore-keys --dir c cluster.keys --all; {lose} c/cluster.toml"
-    ));
-    assert_eq!(fleet.try_run("difato backup --dir c --ssh tuesday").code, Some(3));
-    fleet.stop("$M0");
-    assert_refused(&fleet.try_run("difato cluster change --dir c --yes --backup bare"), 2, lost);
-    fleet.run(&format!("difato cluster save-keys --dir c cluster.keys; {CHANGE} bare"));
-    assert_whole("$M0");
-    assert_whole("c");
-    assert_eq!(fleet.run("difato get --dir c k"), "swordfish\n");
-}
-
-#[test]
 fn g9_a_restore_that_is_refused_or_not_confirmed_blocks_no_space() {
     let fleet = Fleet::encrypted();
     fleet.run(

@@ -87,6 +87,7 @@ fn new_rules_and_encodings_undo_no_answer_and_an_old_folder_brings_no_program_ba
         let said = fleet.change(&format!("--guest {}", files[next]));
         let (from, to) = (&digests[next - 1][..8], &digests[next][..8]);
         assert!(said.contains(&format!("The program changes from {from} to {to}.")), "{said}");
+        assert!(!said.contains("Listening"), "both versions are private: {said}");
     }
     let mut all = digests.clone();
     all.sort();
@@ -284,13 +285,13 @@ fn a_cluster_that_names_no_program_gets_one_and_then_ignores_the_flag() {
     let server = fleet.site.script(&run).spawn();
     assert_eq!(fleet.send("deposit ann 100"), "v1 entry 1: deposited 100");
     assert_eq!(fleet.send("pay ann bob 100"), "v1 entry 2: paid 100, fee 0");
-    assert!(server.stderr().contains("run `difato cluster change --guest PROGRAM` once"));
     fleet.run("back-up unnamed");
 
     // Here the unit must not start a second server.
     fleet.site.hook(r#"command=$(printf %s "$command" | sed 's/systemctl enable/true/')"#);
     let said = fleet.change(&format!("--guest {second}"));
     assert!(said.contains("names its program from now on"), "{said}");
+    assert!(said.contains("Listening ends: the program"), "{said}");
     assert_eq!(fleet.send("balance bob"), "v2 balance 100");
     assert!(server.stderr().contains("--guest is ignored"));
     super::super::stop(server);

@@ -56,6 +56,10 @@ enum Lie {
 struct Counter(u64);
 
 impl Application for Counter {
+    fn order_is_public(&self) -> bool {
+        true
+    }
+
     fn execute(&mut self, _: &Delivered<'_>) -> Vec<u8> {
         self.0 += 1;
         Vec::new()

@@ -37,6 +37,10 @@ thread_local! {
 struct Unreliable(Tally);
 
 impl Application for Unreliable {
+    fn order_is_public(&self) -> bool {
+        true
+    }
+
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
         let payload = if GOES_WRONG.take() { b"wrong" } else { message.payload };
         self.0.execute(&Delivered { payload, ..*message });

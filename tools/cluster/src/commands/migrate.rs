@@ -10,7 +10,7 @@ use cluster_folder::Folder;
 use cluster_folder::migrate::{self, Findings, Outcome};
 use cluster_folder::saved_keys::USUAL_NAME;
 use cluster_folder::shell::quote_path;
-use shared_registers::cluster::{Paths, ServerSettings};
+use shared_registers::cluster::{Paths, ServerSettings, Wall};
 use shared_registers::ids::ClientId;
 
 use self::args::MigrateArgs;
@@ -138,12 +138,10 @@ fn next_steps(folder: &Folder, findings: &Findings, has_own_new_key: bool) -> Ve
                 .to_owned(),
         );
     }
-    let has_server = folder.servers().next().is_some();
-    let lacks_wall = ServerSettings::load(paths).is_ok_and(|settings| settings.wall.is_none());
-    if findings.has_fixed_keys && has_server && lacks_wall {
+    let lacks_wall = ServerSettings::load(paths).is_ok_and(|own| own.wall == Some(Wall::None));
+    if lacks_wall && !findings.required.is_empty() {
         steps.push(
-            "server.toml names no wall for the guest. To switch one on, see \
-             docs/tasks/migrating.md."
+            "This server's guest has no wall. To switch one on, see docs/tasks/migrating.md."
                 .to_owned(),
         );
     }

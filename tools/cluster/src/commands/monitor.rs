@@ -22,7 +22,6 @@ use client::admin::StatusError;
 use cluster_folder::retired;
 use guest_replica::CrashNote;
 use serde_json::json;
-use shared_registers::advice::unset_durability;
 use shared_registers::cluster::{Cluster, OperatorKeys, Paths, Wall, load_keys};
 use shared_registers::ids::ServerId;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -45,7 +44,6 @@ struct Settings {
     enforced: Vec<Option<Wall>>,
     /// What the write files in the folder say, by server id.
     crashes: Vec<Option<CrashNote>>,
-    durability_unset: bool,
 }
 
 impl Settings {
@@ -55,10 +53,9 @@ impl Settings {
         let keys = load_keys(&paths.operator_keys())?;
         let is_retired = |id| retired::is_retired(&paths, &cluster, id);
         let retired = ServerId::all(cluster.n()).map(is_retired).collect();
-        let durability_unset = unset_durability(&paths, &cluster).is_some();
         let enforced = walls::enforced(&paths, cluster.n());
         let crashes = crashes::noted(&paths, cluster.n());
-        Ok(Settings { cluster, keys, retired, enforced, crashes, durability_unset })
+        Ok(Settings { cluster, keys, retired, enforced, crashes })
     }
 }
 
@@ -150,8 +147,8 @@ impl Monitor {
         self.progress.update(self.round_began.into_std(), &self.reports);
         let now = now.and(self.progress.can_order());
         let orders = self.verdicts.settle(self.round_began.into_std(), now);
-        let Settings { retired, enforced, durability_unset, .. } = &*self.settings;
-        Snapshot::new(self.reports.clone(), orders, retired.clone(), enforced, *durability_unset)
+        let Settings { retired, enforced, .. } = &*self.settings;
+        Snapshot::new(self.reports.clone(), orders, retired.clone(), enforced)
             .with_progress(&self.progress)
             .with_settings(&self.settings.cluster, &self.settings.crashes)
             .unless(outdated.as_ref())

@@ -19,7 +19,6 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use cluster_folder::{Folder, retired};
-use shared_registers::advice::unset_durability;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::ServerId;
 
@@ -39,7 +38,7 @@ use crate::health::{
 use crate::local::fitting::fit_if_due;
 use crate::remote::unit;
 use crate::session::Operator;
-use crate::{addresses, health, output, session};
+use crate::{health, output, session};
 
 /// Whom the keys of a folder can ask.
 enum Source {
@@ -88,7 +87,7 @@ impl Check {
     }
 
     async fn run(dir: &Path, source: &Source) -> Check {
-        let mut check = match source {
+        match source {
             Source::Cluster(operator) => Check::of_cluster(dir, operator).await,
             Source::Server(own) => {
                 let (now, id) = (own.check().await, own.id.index());
@@ -101,13 +100,7 @@ impl Check {
                     ..Check::new(&own.folder.cluster, now)
                 }
             }
-        };
-        let Check { cluster, now, .. } = &check;
-        let is_trial =
-            !addresses::span_machines(&cluster.servers) && Paths::new(dir).logs().is_dir();
-        let unnamed = application::unnamed_program(&cluster.application, &now.reports, is_trial);
-        check.notes.extend(unnamed);
-        check
+        }
     }
 
     /// With client 0's key, this follows to a newer generation.
@@ -220,8 +213,7 @@ async fn ask_all(dir: &Path, operator: &Operator) -> Snapshot {
     let (reports, orders, progress) = health::check_with_progress(operator, STATUS_TIMEOUT).await;
     let (paths, n) = (Paths::new(dir), reports.len());
     let retired = ServerId::all(n).map(|id| retired::is_retired(&paths, &operator.cluster, id));
-    let unset = unset_durability(&paths, &operator.cluster).is_some();
-    let now = Snapshot::new(reports, orders, retired.collect(), &walls::enforced(&paths, n), unset);
+    let now = Snapshot::new(reports, orders, retired.collect(), &walls::enforced(&paths, n));
     let noted = crashes::noted(&paths, n);
     let mut now = now.with_progress(&progress).with_settings(&operator.cluster, &noted);
     now.warnings.splice(..0, health::full_disk::behind(&now.problems, &paths));

@@ -17,8 +17,7 @@ use cluster_folder::fitting::Held;
 use cluster_folder::{Folder, restart, retired};
 use guest_replica::log;
 use serde_json::json;
-use shared_registers::advice::unset_durability;
-use shared_registers::cluster::Paths;
+use shared_registers::cluster::{Paths, Wall};
 use shared_registers::ids::ServerId;
 
 use self::events::Events;
@@ -44,9 +43,10 @@ pub fn run(args: UpArgs) -> Result<()> {
     log::never_wait();
     let (paths, mut operator) = (Paths::new(&args.dir), Operator::load(&args.dir)?);
     let guests = program::choose(&paths, &operator.cluster, args.guest.as_deref())?;
-    if let Some(warning) = unset_durability(&paths, &operator.cluster) {
-        output::eprint_nonblocking(&warning);
+    if args.replay {
+        program::forget_notes(&paths, &operator.cluster)?;
     }
+    let wall = args.no_sandbox.then_some(Wall::None);
     let events = Events { json: args.json };
     let runtime = session::runtime()?;
     runtime.block_on(async {
@@ -54,7 +54,7 @@ pub fn run(args: UpArgs) -> Result<()> {
         let mut interrupt = Interrupt::new()?;
         loop {
             let start = Start::new(&paths, &operator.cluster);
-            let mut supervisor = Supervisor::start(&args.dir, &operator.cluster, &guests, None)?;
+            let mut supervisor = Supervisor::start(&args.dir, &operator.cluster, &guests, wall)?;
             let done = tokio::select! {
                 done = watch(&mut supervisor, &paths, &operator, start, events) => done.map(Some),
                 () = interrupt.wait() => Ok(None),

@@ -93,9 +93,9 @@ pub(crate) fn describe(configured: &str, reports: &[StatusReport]) -> String {
     clauses.join(", and ")
 }
 
-/// The user's application in a cluster that names no program, and the servers that report it. They
-/// are `f + 1`, or else all that tell a name, as on a server's machine.
-fn own_application(configured: &str, reports: &[StatusReport]) -> Option<(String, Vec<ServerId>)> {
+/// The user's application in a cluster that names no program. It takes `f + 1` servers that report
+/// it, or else all that tell a name, as on a server's machine.
+fn own_application(configured: &str, reports: &[StatusReport]) -> Option<String> {
     if ProgramDigest::from_application(configured).is_some() {
         return None;
     }
@@ -103,33 +103,13 @@ fn own_application(configured: &str, reports: &[StatusReport]) -> Option<(String
     let groups = group_by(names, |(_, name)| name.clone());
     let alike = groups.iter().find(|it| it.len() > reports.len() / 2 || groups.len() == 1)?;
     let name = alike[0].1.clone();
-    (!is_built_in(&name)).then(|| (name, alike.iter().map(|(id, _)| *id).collect()))
-}
-
-/// The risk of a user's application whose program is not named. `cluster up` cannot seal, so a
-/// cluster that `is_trial` has another remedy.
-pub(crate) fn unnamed_program(
-    configured: &str,
-    reports: &[StatusReport],
-    is_trial: bool,
-) -> Option<Warning> {
-    let (name, ids) = own_application(configured, reports)?;
-    let who = inflect("<servers> <says that it runs|say that they run>", &ids);
-    let remedy = if is_trial {
-        "make a new cluster with `difato cluster init DIR --guest FILE`"
-    } else {
-        "run `difato cluster change --guest FILE` once"
-    };
-    Some(Warning {
-        what: format!("{who} {}, but this cluster names no program", in_words(&name)),
-        advice: format!("another version of the program could undo answered requests; {remedy}"),
-    })
+    (!is_built_in(&name)).then_some(name)
 }
 
 /// A warning about the guests that run something else than they should, by their own word.
 pub(crate) fn differences(configured: &str, reports: &[StatusReport]) -> Vec<Warning> {
     let named = ProgramDigest::from_application(configured);
-    let own = own_application(configured, reports).map(|(name, _)| name);
+    let own = own_application(configured, reports);
     let expected = own.as_deref().unwrap_or(configured);
     let differs = |status: &Status| match named {
         // Every library that checks its own file against the digest also reports it (J2).
@@ -182,7 +162,6 @@ mod tests {
             )
         );
         assert_eq!(said(differences(&named, &reports)), "");
-        assert!(unnamed_program(&named, &reports, false).is_none());
 
         // The first eight digits are not enough to compare.
         let mut similar = PROGRAM;
@@ -194,11 +173,8 @@ mod tests {
     }
 
     #[test]
-    fn a_users_application_without_a_named_program_gets_the_remedy() {
+    fn a_users_application_without_a_named_program_is_the_one_that_most_servers_run() {
         let reports = [running("bank", None), running("log", None), running("bank", None)];
-        let note = said(unnamed_program("log", &reports, false));
-        assert!(note.starts_with("servers 0, 2 say that they run the application \"bank\""));
-        assert!(note.ends_with("`difato cluster change --guest FILE` once"), "{note}");
         assert!(said(differences("log", &reports)).starts_with("server 1 does not report"));
     }
 
@@ -206,7 +182,6 @@ mod tests {
     fn one_liar_gets_a_finding_about_itself_and_prints_only_quoted_text() {
         let lie = format!("\x1b[2J\n`rm` <a|b> \u{202e}\"{}", "x".repeat(9000));
         let reports = [running("log", None), running(&lie, None), Ok(reporting(&[]))];
-        assert!(unnamed_program("log", &reports, false).is_none());
         let (line, found) = (describe("log", &reports), said(differences("log", &reports)));
         assert!(line.contains("is configured, and server 0 reports it, and server 1"), "{line}");
         assert!(found.starts_with("server 1 does not report"), "{found}");

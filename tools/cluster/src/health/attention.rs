@@ -337,7 +337,7 @@ mod tests {
             ServerAddresses { id, trusted: address, payload: address }
         });
         let orders = can_order(1, &reports);
-        let now = Snapshot::new(reports.to_vec(), orders, vec![false; 3], &[], false);
+        let now = Snapshot::new(reports.to_vec(), orders, vec![false; 3], &[]);
         find(&now, &[], Path::new("my c"), &servers)
     }
 

@@ -13,7 +13,7 @@ use cluster_folder::shell::quote_path;
 use coordination_client::key_file::{self, KeyFile};
 use nix::unistd::{AccessFlags, access};
 use protocol::generation::Origin;
-use shared_registers::cluster::{Paths, marks};
+use shared_registers::cluster::Paths;
 use shared_registers::ids::ClientId;
 
 use crate::health::outdated::Outdated;
@@ -117,10 +117,6 @@ fn change_command(folder: &Folder) -> String {
 
 /// An edit has taken a line from `cluster.toml`.
 pub(crate) fn lost_line(folder: &Folder) -> Option<Warning> {
-    if let Err(error) = marks::check(&folder.paths) {
-        let what = "no server starts with this folder's settings".to_owned();
-        return Some(Warning { what, advice: error.to_string() });
-    }
     if !folder.has_lost_first_settings() {
         return None;
     }

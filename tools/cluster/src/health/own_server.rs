@@ -56,7 +56,7 @@ impl OwnServer {
         }
         let why = if is_odd { Some(health::describe(&problems)) } else { why };
         let orders = why.map_or(Ok(()), |why| Err(Trouble { why, transient: false }));
-        let now = Snapshot::new(reports, orders, vec![false; n], &walls::enforced(paths, n), false);
+        let now = Snapshot::new(reports, orders, vec![false; n], &walls::enforced(paths, n));
         Snapshot { problems, ..now }.with_settings(cluster, &crashes::noted(paths, n))
     }
 

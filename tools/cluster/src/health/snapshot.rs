@@ -48,11 +48,10 @@ impl Snapshot {
         orders: Result<(), Trouble>,
         retired: Vec<bool>,
         enforced: &[Option<Wall>],
-        durability_unset: bool,
     ) -> Snapshot {
         let problems = health::problems(&reports, |id| retired[id.index()]);
         let walls = walls::find(enforced, &reports);
-        let mut warnings = warnings::find(&reports, &walls, durability_unset);
+        let mut warnings = warnings::find(&reports, &walls);
         warnings.splice(..0, differing::warning(&reports, orders.is_ok()));
         let crashes = vec![None; reports.len()];
         Snapshot { reports, orders, problems, warnings, retired, walls, crashes, outdated: None }
@@ -248,14 +247,14 @@ pub(crate) mod tests {
             completed(Status { host_up: true, term: Term(4), delivered, ..Status::default() });
         let reports = vec![Ok(correct.clone()), Ok(correct), third];
         let orders = health::can_order(1, &reports);
-        Snapshot::new(reports, orders, vec![false; 3], &[], false)
+        Snapshot::new(reports, orders, vec![false; 3], &[])
     }
 
     /// Three servers that report these counters.
     pub(crate) fn of(counters: [&[(&str, u64)]; 3]) -> Snapshot {
         let reports = counters.map(|said| Ok(walls::tests::reporting(said))).to_vec();
         let orders = health::can_order(1, &reports);
-        Snapshot::new(reports, orders, vec![false; 3], &[], false)
+        Snapshot::new(reports, orders, vec![false; 3], &[])
     }
 
     /// A report with `value` everywhere, repeated and invented counters, and too many rings.
@@ -290,7 +289,7 @@ pub(crate) mod tests {
     fn one_server_alone_is_not_believed() {
         let reports = vec![Err(StatusError::Ended), Err(StatusError::Ended), Ok(lie(7))];
         let orders = health::can_order(1, &reports);
-        let snapshot = Snapshot::new(reports, orders, vec![false; 3], &[], false);
+        let snapshot = Snapshot::new(reports, orders, vec![false; 3], &[]);
         assert!(snapshot.orders.is_err());
         assert_eq!((snapshot.delivered(), snapshot.term()), (None, None));
     }

@@ -9,7 +9,6 @@ use coordination::limits::LARGE_MESSAGE_BYTES;
 use coordination::usage::Usage;
 use guest_replica::SLOW_WRITE_MS;
 use protocol::messages::Status;
-use shared_registers::advice::SET_DURABILITY;
 use shared_registers::ids::ServerId;
 use shared_registers::limits::SLOW_SYNC_MS;
 
@@ -45,12 +44,8 @@ impl fmt::Display for Warning {
     }
 }
 
-/// All warnings. `durability_unset` is about the local `cluster.toml`; each server reports its own.
-pub(crate) fn find(
-    reports: &[StatusReport],
-    walls: &[ServerWall],
-    durability_unset: bool,
-) -> Vec<Warning> {
+/// All warnings.
+pub(crate) fn find(reports: &[StatusReport], walls: &[ServerWall]) -> Vec<Warning> {
     let answers = || super::answers(reports);
     let mut found = Vec::from_iter(answers().filter_map(|(id, status)| slow_disk(id, status)));
     found.extend(clean::findings(reports));
@@ -90,14 +85,6 @@ pub(crate) fn find(
     }
     all.extend(moves::warnings(reports));
     all.extend((reports.len() == 1).then(alone));
-    let unset = answers().filter(|(_, status)| status.durability_unset());
-    let what = match &Vec::from_iter(unset.map(|(id, _)| id.to_string()))[..] {
-        _ if durability_unset => "cluster.toml has no `durability` line".to_owned(),
-        [] => return all,
-        [id] => format!("server {id} was started without a `durability` line"),
-        ids => format!("servers {} were started without a `durability` line", ids.join(", ")),
-    };
-    all.push(Warning { what, advice: SET_DURABILITY.to_owned() });
     all
 }
 
@@ -192,7 +179,7 @@ mod tests {
         ];
         let reports = reports.map(|said| Ok(reporting(said)));
         let walls = walls::find(&[Some(Wall::Sandbox); 3], &reports);
-        let found = Vec::from_iter(find(&reports, &walls, false).iter().map(Warning::to_string));
+        let found = Vec::from_iter(find(&reports, &walls).iter().map(Warning::to_string));
         let [memory, disk] = &found[..] else { panic!("{found:?}") };
         assert!(memory.contains("server 1 uses 80%") && memory.contains("`memory` in"), "{memory}");
         assert!(disk.contains("server 2 uses 100%") && disk.contains("`disk` in"), "{disk}");

@@ -38,12 +38,21 @@ pub(crate) fn try_for_others(program: &Program, trial: Trial<'_>) -> Result<bool
     }
 }
 
+/// Asks a program whether clients may listen (N3). Returns `None` if it does not say.
+pub(crate) fn order_is_public(program: &Program) -> Result<Option<bool>> {
+    with_copy(program, trial::order_is_public)?.map_err(|why| unfit(program, &why))
+}
+
 fn run_trial(program: &Program, trial: Trial<'_>) -> Result<Result<(), Unfit>> {
+    with_copy(program, |path| trial::run(path, trial))
+}
+
+fn with_copy<T>(program: &Program, run: impl FnOnce(&Path) -> T) -> Result<T> {
     // The user's file need not be executable, and no folder is made before the program has passed.
     let copy = memfd_create("program", MFdFlags::MFD_CLOEXEC).context("cannot copy the program")?;
     let mut copy = File::from(copy);
     copy.write_all(&program.bytes).context("cannot copy the program")?;
-    Ok(trial::run(Path::new(&format!("/proc/self/fd/{}", copy.as_raw_fd())), trial))
+    Ok(run(Path::new(&format!("/proc/self/fd/{}", copy.as_raw_fd()))))
 }
 
 fn unfit(program: &Program, why: &Unfit) -> anyhow::Error {

@@ -29,6 +29,7 @@ use guard::launch::Launch;
 use guard::limits::HOST_STOP;
 use guard::machine::Machine;
 use guard::process::terminate;
+use guard::program_note::ProgramCheck;
 use guard::sandbox::{Sandbox, check_kernel};
 pub use guard::server::Role;
 use guard::server::{Exit, Server};
@@ -38,6 +39,7 @@ use nix::sys::signal::Signal;
 use shared_registers::cluster::{Cluster, Paths, Wall};
 use shared_registers::ids::ServerId;
 
+use crate::error::bad_input;
 use crate::local::machine;
 use crate::output;
 
@@ -75,7 +77,7 @@ pub struct Program {
     pub fault: Option<String>,
     /// Whether the program is a user's guest, which takes only the folder and the server id.
     pub standalone: bool,
-    /// A subcommand that can run in the sandbox. Without one, the guest has no wall.
+    /// A subcommand that can run in the sandbox. Without one, only a standalone guest has a wall.
     pub subcommand: Option<&'static str>,
 }
 
@@ -83,6 +85,10 @@ impl Program {
     fn this(role: Role) -> Result<Program> {
         let path = std::env::current_exe().context("cannot find the path of this executable")?;
         Ok(Program { path, fault: None, standalone: false, subcommand: Some(subcommand(role)) })
+    }
+
+    fn can_lock(&self) -> bool {
+        self.standalone || self.subcommand.is_some()
     }
 
     fn launch(&self, dir: &Path, id: ServerId, log: &Log) -> Result<Launch> {
@@ -113,6 +119,8 @@ struct Member {
     sandbox: Option<Sandbox>,
     /// What the guest runs, if not this program.
     program: Option<Program>,
+    /// What the guest's program must pass before each start (J11).
+    check: Option<ProgramCheck>,
     is_given_up: bool,
 }
 
@@ -160,14 +168,16 @@ impl Supervisor {
         };
         let mut settings = Settings::default();
         settings.wall = wall;
-        let mut settings = settings.or_file(&paths)?;
+        let settings = settings.or_file(&paths)?;
         let is_vm = settings.wall == Some(Wall::Vm);
         this.machine = is_vm.then(|| machine::for_trial(&paths)).transpose()?;
-        let unwalled = programs.values().filter(|program| program.subcommand.is_none()).count();
+        let unwalled = programs.values().filter(|program| !program.can_lock()).count();
         let can_lock = unwalled < cluster.n() && settings.has_wall();
         if let Some(Err(why)) = can_lock.then(check_kernel) {
-            output::eprint_nonblocking(&format!("warning: {why}; the guests run without a wall"));
-            settings.wall = Some(Wall::None);
+            return Err(bad_input(format!(
+                "{why}; to run the guests without a wall, give --no-sandbox to `cluster up`, or \
+                 `--wall none` to `demo` and `bench`"
+            )));
         }
         this.wall = match &this.machine {
             Some(machine) if machine.is_emulated => Wall::Emulator,
@@ -183,23 +193,19 @@ impl Supervisor {
             let mut server =
                 Server::new((&paths, cluster, id), Some(host), guest, settings.rejuvenate)?;
             server.set_machine(this.machine.clone());
-            settings.keep_wall(&paths, id)?;
+            let program = programs.get(&id).cloned();
+            let own = program.as_ref().filter(|program| program.standalone);
+            let check = ProgramCheck::new(&paths, cluster, id, own.map(|own| &*own.path));
             let shared = |sandbox| Sandbox { servers: cluster.n() as u64, ..sandbox };
             let sandbox = settings.sandbox(&paths, cluster, id).map(shared);
             this.members.push(Member {
                 server,
                 logs,
                 sandbox,
-                program: programs.get(&id).cloned(),
+                program,
+                check: Some(check),
                 is_given_up: false,
             });
-        }
-        if settings.wall.is_none() && paths.server_toml().exists() {
-            let file = paths.server_toml();
-            output::eprint_nonblocking(&format!(
-                "warning: {} names no wall, so the guests have none",
-                file.display()
-            ));
         }
         for role in ROLES {
             // On an error, dropping `this` kills the processes that already run.
@@ -228,21 +234,24 @@ impl Supervisor {
     }
 
     /// Chooses what the next [start](Self::start_again) of a guest runs. `None` is this program.
+    /// The caller changes the program on purpose, so the server's note no longer counts.
     pub(crate) fn set_guest(&mut self, id: ServerId, program: Option<Program>) {
-        self.members[id.index()].program = program;
+        let member = &mut self.members[id.index()];
+        member.program = program;
+        member.check = None;
     }
 
     /// Starts a process, which must not be running. Call this on the main thread, like
     /// [`Self::start`].
     pub fn start_again(&mut self, role: Role, id: ServerId) -> Result<()> {
         let has_machines = self.has_machines();
-        let Member { server, logs, sandbox, program, .. } = &mut self.members[id.index()];
+        let Member { server, logs, sandbox, program, check, .. } = &mut self.members[id.index()];
         if role == Role::GuestReplica {
             let program = program.clone().map_or_else(|| Program::this(role), Ok)?;
             let launch = server.guest_launch();
             *launch = program.launch(&self.dir, id, &logs[role as usize])?;
-            launch.sandbox =
-                sandbox.clone().filter(|_| has_machines || program.subcommand.is_some());
+            launch.sandbox = sandbox.clone().filter(|_| has_machines || program.can_lock());
+            launch.check = check.clone();
         }
         logs[role as usize].begin_run();
         server.start(role, &mut print).with_context(|| format!("cannot start {role} {id}"))

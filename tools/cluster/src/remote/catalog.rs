@@ -55,7 +55,8 @@ pub(crate) fn read(
     })?;
     let decode = |(name, bytes)| Some((name, Zeroizing::new(BASE64_STANDARD.decode(bytes).ok()?)));
     let files = BTreeMap::from_iter(text.lines().filter_map(|line| decode(line.split_once(' ')?)));
-    let cluster = ClusterText::new(files.get(CLUSTER).context("it has no server")?)?.cluster()?;
+    let cluster =
+        ClusterText::converted(files.get(CLUSTER).context("it has no server")?)?.cluster()?;
     let list = files.get(CLIENTS).map(|it| ClientList::parse(it).context("its list is damaged"));
     let catalog = files.get(CATALOG).and_then(|bytes| SignedCatalog::parse(bytes));
     Ok(HostFiles {

@@ -157,7 +157,7 @@ impl LockedFolder {
 
     /// Removes `clients.toml`, so that an older list than its version can take effect.
     pub fn forget_later_clients(&self) -> Result<()> {
-        let files = [self.paths.had(kept::CLIENTS), directory::path(&self.paths)];
+        let files = [self.paths.clients_mark(), directory::path(&self.paths)];
         files.iter().try_for_each(|path| steps::remove(path).map_err(cannot_write(path)))
     }
 
@@ -300,7 +300,7 @@ impl LockedFolder {
         let text = toml::to_string(&list.directory(&self.cluster))?;
         let text = format!("# Written by `difato client`. It holds no secrets.\n{text}");
         self.write_keys(&directory::path(&self.paths), text.as_bytes())?;
-        kept::mark(&self.paths, kept::CLIENTS)
+        kept::mark_clients(&self.paths)
     }
 
     /// With a plan, they derive from client 0's key file, which the folder may lack.

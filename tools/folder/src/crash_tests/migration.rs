@@ -34,7 +34,7 @@ fn old_site() -> Site {
     for name in ["keys/host-1.key", "keys/clients.key", "clients.toml"] {
         edit(name, &utf_16);
     }
-    for name in ["server.toml", ".had-record_tags", ".had-clients"] {
+    for name in ["server.toml", ".had-clients"] {
         fs::remove_file(site.dir.join(name)).unwrap();
     }
     fs::write(paths.host_keys(ServerId(0)).with_extension("clients"), "old").unwrap();

@@ -45,10 +45,8 @@ impl LockedFolder {
         self.check_outside(path)?;
         let _lock = UpdateLock::take(path, paths)?;
         let (mut files, form) = self.earlier_files(path, confirmed)?;
-        let mut config = ClusterText::load(paths)?;
-        if let Some(earlier) = files.remove(CONFIG) {
-            config.take_lost_lines(&ClusterText::new(&earlier)?)?;
-        }
+        let config = ClusterText::load(paths)?;
+        files.remove(CONFIG);
         Machines::load(paths).context("nothing was saved")?;
         self.add_own_files(&mut files, path)?;
         self.save_exposed(&mut files)?;

@@ -79,6 +79,9 @@ pub struct Header {
     /// Release 0.4 leaves it out. Its `always_sync_first` is false even if that line was only lost.
     #[serde(default)]
     pub knows_lost_lines: bool,
+    /// The servers' note of a user's program that the cluster does not name (J11).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub noted_programs: Vec<String>,
 }
 
 /// The contents of a backup. Its settings and keys are in the present form, whichever release has
@@ -171,7 +174,7 @@ impl Archive {
         from.digest = format.first_digest();
         let mut header: Header =
             serde_json::from_slice(&from.read(MAX_FILE_BYTES)?).map_err(damaged)?;
-        let config = ClusterText::converted(&from.read(MAX_FILE_BYTES)?)?;
+        let config = ClusterText::for_new_servers(&from.read(MAX_FILE_BYTES)?)?;
         let cluster = config.cluster()?;
         header.always_sync_first |= !header.knows_lost_lines && config.began_syncing_first();
         header.knows_lost_lines = true;
@@ -276,6 +279,7 @@ mod tests {
                 always_sync_first: true,
                 server_settings: None,
                 knows_lost_lines: true,
+                noted_programs: Vec::new(),
             },
             config: ClusterText::new(&config).unwrap(),
             key_contents: vec![b"key".to_vec().into()],

@@ -171,7 +171,6 @@ impl Backup {
 
     /// Release 0.4 saved `cluster.toml` even without its first settings. This takes them from the
     /// saved keys, or from the folder `dir` if that exists. The cluster's id vouches for them.
-    /// Other lost lines come from there too, and the folder's go first.
     pub fn complete(&mut self, saved: Option<&SavedKeys>, dir: Option<&Path>) -> Result<()> {
         // For the other clusters, the id has decided when the file was read.
         if !self.settings().began_syncing_first() {
@@ -200,7 +199,6 @@ impl Backup {
                 )),
             });
         }
-        texts.iter().try_for_each(|text| config.take_lost_lines(text))?;
         config.raise_old_limits();
         let config = config.clone();
         self.for_hosts = Arc::new(Archive { config, ..self.for_hosts.without_keys() });

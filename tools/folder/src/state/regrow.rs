@@ -133,7 +133,7 @@ fn common_settings(folders: &[Paths]) -> Result<ClusterText> {
                 paths.dir().display()
             )));
         }
-        ClusterText::converted(&read_whole(&paths.cluster_toml())?)
+        ClusterText::for_new_servers(&read_whole(&paths.cluster_toml())?)
             .with_context(|| format!("cannot use {}", paths.dir().display()))
     };
     let (operator, hosts) = folders.split_first().expect("the operator's folder is given");

@@ -113,6 +113,7 @@ pub(super) fn write_servers(
 ) -> io::Result<()> {
     for server in ServerId::all(cluster.n()) {
         write_read_file((paths, cluster, server), snapshot, time)?;
+        crate::programs::restore_note((paths, cluster, server), &header.noted_programs)?;
         let store = paths.snapshots(server);
         store.parent().map_or(Ok(()), steps::create_folder)?;
         match header.guests {

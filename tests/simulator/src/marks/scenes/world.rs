@@ -13,6 +13,10 @@ use testing::memory::FaultyWords;
 struct Marking;
 
 impl Application for Marking {
+    fn order_is_public(&self) -> bool {
+        true
+    }
+
     fn execute(&mut self, _: &Delivered<'_>) -> Vec<u8> {
         Vec::new()
     }

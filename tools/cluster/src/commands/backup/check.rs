@@ -30,7 +30,6 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
     saved.iter().try_for_each(|saved| saved.check_cluster(&cluster, &args.file))?;
     // The folder may be lost when the backup is needed, so it gives no settings.
     backup.complete(saved.as_ref(), None)?;
-    backup.settings().weaker_defaults().iter().for_each(|warning| output::eprint(warning));
     let program = cluster.program();
     let lookup = program.zip(args.dir.as_ref());
     let found = lookup.map(|(digest, dir)| Program::find(&Paths::new(dir), digest));

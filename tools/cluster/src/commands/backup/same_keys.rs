@@ -60,7 +60,6 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
     }
     backup.complete(saved.as_ref(), saved.as_ref().and_then(SavedKeys::old_folder))?;
     saved.iter().try_for_each(|saved| backup.archive.config.keep_planned(&saved.cluster))?;
-    backup.settings().weaker_defaults().iter().for_each(|warning| output::eprint(warning));
     if let Some(digest) = wish.for_restore(&backup)? {
         let lacking = format!(
             "it needs the program {}; give --guest with programs/{digest} from the operator's \

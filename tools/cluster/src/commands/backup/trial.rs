@@ -8,7 +8,6 @@ use cluster_folder::state::archive::{Archive, GuestKind};
 use cluster_folder::state::loaded::StateFacts;
 use guard::sandbox::machine_memory;
 use guest_replica::sizing;
-use shared_registers::cluster::Paths;
 
 use crate::error::Exit;
 use crate::output;
@@ -29,16 +28,15 @@ pub(super) fn run(archive: &mut Archive, folder: &Folder) -> Result<Option<State
     let reserved = each.saturating_mul(folder.servers().count() as u64);
     let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let fits = bytes <= most_loaded_bytes(machine_memory(), &meminfo, reserved);
-    try_out(archive, &folder.paths, fits).map_err(|why| {
+    try_out(archive, fits).map_err(|why| {
         let text = format!("the backup is written, but cannot be restored as it is: {why:#}");
         Exit::with(FLAWED, text)
     })
 }
 
 /// Each part of the state was compared with its digest when it was read from a disk or a host.
-fn try_out(archive: &mut Archive, paths: &Paths, fits: bool) -> Result<Option<StateFacts>> {
+fn try_out(archive: &mut Archive, fits: bool) -> Result<Option<StateFacts>> {
     archive.check_files()?;
-    archive.config.check_marks(paths)?;
     if fits {
         return archive.use_up().map(Some);
     }
@@ -93,10 +91,10 @@ mod tests {
             key_contents: Vec::new(),
             snapshot: Snapshot::of_chunks(3, 1, [b"nonsense".to_vec()]),
         };
-        assert!(try_out(&mut archive, &paths, false).unwrap().is_none());
+        assert!(try_out(&mut archive, false).unwrap().is_none());
         archive.header.clients = Some("cut =".to_owned());
-        assert!(try_out(&mut archive, &paths, false).unwrap_err().to_string().contains("damaged"));
+        assert!(try_out(&mut archive, false).unwrap_err().to_string().contains("damaged"));
         archive.header.clients = None;
-        assert!(try_out(&mut archive, &paths, true).unwrap_err().to_string().contains("not load"));
+        assert!(try_out(&mut archive, true).unwrap_err().to_string().contains("not load"));
     }
 }

@@ -215,7 +215,9 @@ fn unfinished(
         let question = clients::question(args)?;
         let is_open = !is_adopted || !question.is_empty();
         if is_open && !args.yes && sealing::check_replaceable(admin, restores).is_ok() {
-            let steps = describe(&file, admin, &[]) + &replaced::announce(admin, &file);
+            let steps = describe(&file, admin, &[])
+                + &program::listening(admin, &file, wish, &[])
+                + &replaced::announce(admin, &file);
             output::print(&(steps + &question))?;
             confirm()?;
         } else {
@@ -253,7 +255,9 @@ fn plan(
     }
     let newer_keys = NewerKeys::check(admin, backup, (&offers, &leaving), args.older_clients)?;
     let restored = restored + &newer_keys.describe();
-    let steps = describe(&file, admin, &offers) + &replaced::announce(admin, &file);
+    let steps = describe(&file, admin, &offers)
+        + &program::listening(admin, &file, wish, &offers)
+        + &replaced::announce(admin, &file);
     // A new cluster has nothing but what this folder says.
     let is_new = file.plan().origin == Origin::Nothing;
     let inventory = if is_new { String::new() } else { confirming::question(&args.dir)? };

@@ -192,7 +192,7 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
             client_list: directory::load(&paths)?.version,
             state_bytes: StableSnapshots::new(&paths, &cluster, id).bytes().unwrap_or(0),
             publics: clients::first_publics(&paths, &cluster).unwrap_or_default(),
-            server_settings: server_settings::of_host(&paths, cluster.n()),
+            server_settings: server_settings::of_host(&paths),
             application: cluster.program().map(ProgramDigest::to_application),
         })
     };

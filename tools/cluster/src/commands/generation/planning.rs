@@ -18,7 +18,7 @@ use cluster_folder::state::loaded::LoadedBackup;
 use cluster_folder::{Folder, clients, server_settings, state};
 use coordination::level::LEVEL;
 use protocol::generation::{Origin, Plan, PlannedServer, SignedPlan, seal};
-use shared_registers::cluster::{decode, marks};
+use shared_registers::cluster::decode;
 use shared_registers::crypto::PublicKey;
 use shared_registers::limits::MAX_SERVERS;
 
@@ -67,6 +67,7 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     let program = program::keep_file(&admin, &file, &wish)?;
     let description =
         restored + &newer_keys.describe() + &closed + &describe(&file, &admin, &offers);
+    let description = description + &program::listening(&admin, &file, &wish, &offers);
     newer_keys.note(&admin, backup.as_ref())?;
     restoring::block_spaces(&admin, backup.as_ref())?;
     let path = plan_path(&admin.paths);
@@ -130,7 +131,6 @@ pub(super) fn make(
         Some(backup) => (Origin::Backup(backup.digest()), settings_of(admin, backup)?),
         None => (origin(admin, offers, &staying)?, admin.settings()?),
     };
-    settings.check_marks(&admin.paths)?;
     let next_program = match backup {
         Some(backup) => program::restored(admin, backup, wish)?,
         None if origin == Origin::Nothing => program::first(admin, wish)?,
@@ -145,9 +145,6 @@ pub(super) fn make(
         check_taking_settings(&staying)?;
     }
     settings.set_planned(planned)?;
-    if backup.is_some() {
-        settings.weaker_defaults().iter().for_each(|warning| output::eprint(warning));
-    }
     let list = clients::signed_list(&admin.paths)?;
     let newest = present_servers(offers).map(|it| it.client_list).max().unwrap_or(0);
     // A restore has its own check, which the operator can overrule.
@@ -172,7 +169,7 @@ pub(super) fn make(
         publics: publics(admin, offers, backup, &list.first_signer)?,
         clients: list.text,
         settings: decode(settings.as_bytes()).map_err(bad_input)?,
-        always_sync_first: syncs_first(admin, backup),
+        always_sync_first: server_settings::always_syncs_first(&admin.paths),
         server_settings,
     };
     let server = |Offer { key, trusted, payload, .. }: &Offer| PlannedServer {
@@ -199,13 +196,6 @@ pub(super) fn make(
     addresses::warnings(&file.new.servers).iter().for_each(|warning| output::eprint(warning));
     capacity::warn(admin, &file, offers, facts)?;
     Ok(file)
-}
-
-/// The folder's line decides. Without one, the backup counts too.
-fn syncs_first(admin: &Admin, backup: Option<&Backup>) -> bool {
-    let has_no_line = marks::lacks_key(&admin.paths.server_toml(), "always_sync_first");
-    server_settings::always_syncs_first(&admin.paths)
-        || (has_no_line && backup.is_some_and(|it| it.archive.header.always_sync_first))
 }
 
 fn present_servers(offers: &[Offer]) -> impl Iterator<Item = &PresentServer> {

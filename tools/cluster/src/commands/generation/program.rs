@@ -9,10 +9,12 @@ use cluster_folder::admin::Admin;
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::programs::{self, Program};
 use cluster_folder::state::backup::Backup;
+use protocol::generation::Origin;
 use shared_registers::cluster::ProgramDigest;
 
 use super::offer::Offer;
 use crate::error::bad_input;
+use crate::local::guest::order_is_public;
 use crate::local::program_wish::ProgramWish;
 use crate::remote::ssh;
 use crate::remote::unit::{DIR, UNIT};
@@ -118,6 +120,42 @@ pub(super) fn describe(present: Option<ProgramDigest>, plan: &PlanFile) -> Optio
         }
         None => format!("The cluster names its program from now on: {}.", next.short()),
     })
+}
+
+/// A further line for the description of a plan whose new program ends listening (N3), or nothing.
+pub(super) fn listening(
+    admin: &Admin,
+    plan: &PlanFile,
+    wish: &ProgramWish,
+    offers: &[Offer],
+) -> String {
+    let present = present(admin, offers);
+    let is_changed = |next: &ProgramDigest| Some(*next) != present;
+    let Some(next) = plan.new.program().filter(is_changed) else { return String::new() };
+    if plan.plan().origin == Origin::Nothing {
+        return String::new();
+    }
+    let was_private = present
+        .and_then(|digest| Program::find(&admin.paths, digest))
+        .is_some_and(|program| matches!(order_is_public(&program), Ok(Some(false))));
+    if was_private {
+        return String::new();
+    }
+    let file = file_of(admin, plan, wish).ok().flatten();
+    let short = next.short();
+    match file.as_ref().map(order_is_public) {
+        Some(Ok(Some(true))) => String::new(),
+        Some(Ok(Some(false))) => format!(
+            "\nListening ends: the program {short} keeps its requests private. To keep listeners, \
+             return true from its `order_is_public`."
+        ),
+        // Only a program of release 0.7.0 does not say, and that release's default is public.
+        Some(Ok(None)) => String::new(),
+        Some(Err(_)) | None => format!(
+            "\nListening ends unless `order_is_public` of the program {short} returns true. This \
+             machine cannot run that program to ask it."
+        ),
+    }
 }
 
 /// Adds the way back to the error of a new generation that does not start with its new program.

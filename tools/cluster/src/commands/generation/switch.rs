@@ -80,7 +80,7 @@ pub(crate) fn restore(
              --backup`",
         ));
     }
-    let planned = ClusterText::new(file.attachment.settings.as_bytes())?;
+    let planned = ClusterText::converted(file.attachment.settings.as_bytes())?;
     backup.complete_from(&[&planned], &SpaceKeys::default())?;
     if backup.archive.header.keys.iter().any(|name| name.starts_with("client-")) {
         output::eprint(

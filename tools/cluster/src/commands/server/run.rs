@@ -33,6 +33,10 @@ pub struct RunArgs {
     /// docs/tasks/clients.md).
     #[arg(long, value_name = "PROGRAM")]
     guest: Option<PathBuf>,
+    /// Run another program than the data was made with. It executes the latest requests again, and
+    /// may come to other results than the clients were told. Give it for one start only.
+    #[arg(long)]
+    replay: bool,
     /// The guest's memory, such as 4GiB [default: 3/4 of the machine's].
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     memory: Option<u64>,
@@ -48,9 +52,9 @@ pub struct RunArgs {
 }
 
 const DETAILS: &str = "\
-DIR/server.toml names the wall, and may set `memory`, `disk` and `rejuvenate`. Flags override it.
-A process that exits is restarted. A guest is also replaced when it is convicted of an invalid
-proposal, or oversteps its limits. The log goes to standard error.";
+The guest runs in the sandbox. DIR/server.toml may set another `wall`, and `memory`, `disk` and
+`rejuvenate`. Flags override it. A process that exits is restarted. A guest is also replaced when it
+is convicted of an invalid proposal, or oversteps its limits. The log goes to standard error.";
 
 /// Runs `difato server run` until SIGTERM or SIGINT.
 pub(super) fn run(args: &RunArgs) -> Result<()> {
@@ -61,6 +65,7 @@ pub(super) fn run(args: &RunArgs) -> Result<()> {
     }
     let mut options = ServerOptions::default();
     (options.dir, options.id) = (args.dir.clone(), args.id);
+    options.replay = args.replay;
     // The guard ignores the flag if the cluster names its program, and then the file may be gone.
     let is_named = Cluster::load(&Paths::new(&args.dir)).is_ok_and(|it| it.program().is_some());
     options.guest = match &args.guest {

@@ -10,6 +10,7 @@ use cluster_folder::Folder;
 use cluster_folder::programs::Program;
 use cluster_folder::server_settings::with_wall_vm;
 use cluster_folder::shell::quote_path;
+use guard::program_note;
 use nix::unistd::{AccessFlags, access};
 use shared_registers::cluster::{ClientAuth, Cluster, Durability, Limits, Paths, ProgramDigest};
 use shared_registers::ids::ServerId;
@@ -29,10 +30,6 @@ pub(super) fn choose(paths: &Paths, cluster: &Cluster, given: Option<&Path>) -> 
         (None, None) => return Ok(Programs::new()),
         (None, Some(name)) => {
             let path = find(name)?;
-            output::eprint_nonblocking(
-                "warning: this cluster does not name the program of --guest, so another version \
-                 could undo answered requests; make clusters with `difato cluster init --guest`",
-            );
             supervisor::Program { path, fault: None, standalone: true, subcommand: None }
         }
         (Some(named), given) => {
@@ -49,6 +46,13 @@ pub(super) fn choose(paths: &Paths, cluster: &Cluster, given: Option<&Path>) -> 
         }
     };
     Ok(ServerId::all(cluster.n()).map(|id| (id, program.clone())).collect())
+}
+
+/// Lets any program start on the data of the folder's servers (J11).
+pub(super) fn forget_notes(paths: &Paths, cluster: &Cluster) -> Result<()> {
+    // The guests of a `cluster up` that still runs must keep their notes.
+    let _processes = Folder::lock_processes(paths)?;
+    Ok(ServerId::all(cluster.n()).try_for_each(|id| program_note::forget(paths, id))?)
 }
 
 /// Returns the folder's copy of the `named` program, once that is intact and can be executed.
