@@ -106,6 +106,15 @@ fn start_ready(folder: &Folder, name: &str) -> [Running; 3] {
     servers
 }
 
+/// Makes a backup, and copies the folder's present keys. Returns the arguments of its restore.
+fn back_up_with_keys(folder: &Folder, name: &str) -> String {
+    let commands = format!(
+        "difato backup --dir c {name}; mkdir {name}.keys; cp -r c/*.toml c/keys {name}.keys"
+    );
+    script(folder, &commands).run().done();
+    format!("{name} --keys {name}.keys")
+}
+
 /// Replaces the folder by one that `difato restore` makes with these arguments.
 fn restore_here(folder: &Folder, arguments: &str) {
     let dir = path(&folder.dir);

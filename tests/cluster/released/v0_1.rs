@@ -5,8 +5,7 @@ use std::fs;
 use testing::processes::Folder;
 use testing::processes::permit::Permit;
 
-use super::{finish_and_read, migrate, released, restore_here, stored_cluster};
-use crate::backup::back_up;
+use super::{back_up_with_keys, finish_and_read, migrate, released, restore_here, stored_cluster};
 use crate::members;
 
 #[test]
@@ -14,7 +13,7 @@ fn a_cluster_of_the_first_release_opens_whole_and_goes_on() {
     let _permit = Permit::wait();
     let folder = stored_cluster("data-e720b25.tar.zst");
     migrate(&folder, "");
-    let (backup, _) = back_up(&folder, "backup");
+    let backup = back_up_with_keys(&folder, "backup");
     finish_and_read(&folder, || assert_whole_and_goes_on(&folder));
     restore_here(&folder, &backup);
     finish_and_read(&folder, || assert_whole_and_goes_on(&folder));

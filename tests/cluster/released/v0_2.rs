@@ -10,9 +10,10 @@ use testing::processes::permit::Permit;
 use testing::processes::{Folder, path};
 
 use super::{
-    expected, expected_before_restore, finish_and_read, restore_here, script, stored_cluster,
+    back_up_with_keys, expected, expected_before_restore, finish_and_read, restore_here, script,
+    stored_cluster,
 };
-use crate::backup::{assert_refused, back_up, token};
+use crate::backup::{assert_refused, token};
 use crate::up::{interrupt, up};
 use crate::{DIFATO, difato};
 
@@ -71,15 +72,15 @@ fn the_advice_for_the_small_rings_of_937869b_leads_to_its_whole_state() {
 fn tokens_after_a_backup_of_format_1_follow_the_microseconds_since_1970() {
     let _permit = Permit::wait();
     let folder = stored_cluster(ARCHIVE);
-    let mut backup = path(&folder.beside().join("monday.backup")).to_owned();
-    for format in [1, 2] {
+    let mut backup = "monday.backup".to_owned();
+    for (format, file) in [(1, "monday.backup"), (2, "after-1")] {
         let start = format!("difato backup {format}\n");
-        assert!(fs::read(&backup).unwrap().starts_with(start.as_bytes()));
+        assert!(fs::read(folder.beside().join(file)).unwrap().starts_with(start.as_bytes()));
         let before = UNIX_EPOCH.elapsed().unwrap().as_micros();
         restore_here(&folder, &backup);
         let token = finish_and_read(&folder, || token(&folder));
         assert!(u128::from(token) > before, "format {format}");
-        backup = back_up(&folder, &format!("after-{format}")).0;
+        backup = back_up_with_keys(&folder, &format!("after-{format}"));
     }
 }
 
