@@ -33,6 +33,7 @@ use cluster_folder::admin::plan_path;
 use cluster_folder::catalog::seen::Seen;
 use cluster_folder::machines::Machines;
 use cluster_folder::shell::quote_path;
+use coordination_client::key_file;
 use shared_registers::ids::ClientId;
 
 use self::hosts::Outcome;
@@ -41,7 +42,8 @@ pub(crate) use crate::addresses::is_trial;
 use crate::error::bad_input;
 use crate::health::comparison::{Guests, LaterKeys, Verdict, own_list};
 use crate::health::{STATUS_TIMEOUT, StatusReport};
-use crate::remote::next_steps;
+use crate::remote::ssh::stragglers::is_urgent;
+use crate::remote::{holders, next_steps};
 use crate::session::Operator;
 use crate::{output, session};
 
@@ -123,6 +125,11 @@ pub(crate) fn is_known_current(folder: &Folder) -> bool {
     is_original(folder) || WAS_CURRENT.load(Ordering::Relaxed)
 }
 
+/// [`is_known_current`] for the folder in `dir`.
+pub fn may_hand_out_keys(dir: &Path) -> bool {
+    Folder::open(dir).is_ok_and(|folder| is_known_current(&folder))
+}
+
 /// A folder in which a server runs is no copy.
 fn is_original(folder: &Folder) -> bool {
     folder.servers().any(|id| Folder::host_runs(&folder.paths, id))
@@ -189,6 +196,11 @@ fn compare_for(dir: &Path, goal: Goal) -> Result<Comparison> {
     }
     generation::follow_program(dir, &reports)?;
     comparison.later_keys = merging::note_space_keys(dir, &reports)?;
+    // New servers must not replace the only hosts that know of a colleague's export (F14).
+    let has_space_keys = !key_file::spaces(&folder.paths).is_empty();
+    if goal == Goal::AskHosts && comparison.hosts_keep_catalog && has_space_keys && !is_urgent() {
+        let _ = holders::exchange(dir);
+    }
     open_items::exchange(dir, &reports);
     Ok(comparison)
 }

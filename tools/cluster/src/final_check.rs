@@ -56,6 +56,8 @@ pub struct FinalCheck {
     /// Why the machines are left alone, if they are.
     skips_machines: Option<&'static str>,
     earlier: EarlierAccess,
+    /// What the command's own steps have found.
+    findings: Findings,
 }
 
 /// The last lines of a command.
@@ -98,6 +100,7 @@ impl FinalCheck {
             scope: Scope::default(),
             skips_machines: None,
             earlier: EarlierAccess::default(),
+            findings: Findings::default(),
         }
     }
 
@@ -140,6 +143,16 @@ impl FinalCheck {
         self
     }
 
+    /// Adds something that the command has seen to be so.
+    pub(crate) fn add_checked(&mut self, what: String) {
+        self.findings.checked.push(what);
+    }
+
+    /// Adds a step that is left to do, and makes the command fail.
+    pub(crate) fn add_failure(&mut self, what: String) {
+        self.findings.add_open(what, true);
+    }
+
     /// Asks the hosts now. Call it when the command has no more changes for them.
     pub(crate) fn hosts(&mut self, folder: &Folder) -> Result<&Hosts> {
         let hosts = match self.hosts.take() {
@@ -160,7 +173,7 @@ impl FinalCheck {
         is_target: impl Fn(&Machine) -> bool,
         so_far: Result<()>,
     ) -> Result<()> {
-        let findings = match self.find(&is_target) {
+        let mut findings = match self.find(&is_target) {
             Ok(findings) => findings,
             Err(why) => Findings {
                 unchecked: vec![format!("the result, because {why:#}")],
@@ -168,6 +181,9 @@ impl FinalCheck {
                 ..Findings::default()
             },
         };
+        findings.checked.append(&mut self.findings.checked);
+        findings.open.append(&mut self.findings.open);
+        findings.has_failed |= self.findings.has_failed;
         findings.print();
         // A closed stdout is no failure, and must not hide one.
         let is_harmless = |error: &anyhow::Error| error.is::<OutputClosed>();

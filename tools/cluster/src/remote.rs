@@ -6,6 +6,7 @@ pub(crate) mod catalog;
 pub(crate) mod client;
 pub(crate) mod daily_backups;
 pub(crate) mod everywhere;
+pub(crate) mod holders;
 pub mod machines;
 pub(crate) mod next_steps;
 pub(crate) mod open_items;

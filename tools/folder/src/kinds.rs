@@ -64,6 +64,7 @@ const KINDS: &[(&str, &[Rule])] = &[
     ("catalog.json",             &[Secret]),
     ("catalog.promise",          &[]),
     ("catalog.items",            &[]),
+    ("catalog.holders",          &[]),
     ("open-items.json",          &[]),
     ("seen.json",                &[Secret]),
     ("replacing-keys",           &[]),

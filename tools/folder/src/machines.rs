@@ -33,10 +33,11 @@ pub struct Machine {
     /// Whether the user who logs in there gets the keys.
     #[serde(default)]
     pub user: bool,
-    /// The encrypted spaces whose keys that user gets. `None` stands for all.
+    /// The only spaces whose keys that user may get. `None` sets no limit. Each key also needs a
+    /// right in its space (F13).
     pub spaces: Option<Vec<String>>,
     pub front_end: Option<FrontEnd>,
-    /// The spaces whose keys the front end gets. It was set up for the first.
+    /// The same for the front end. It was set up for the first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub front_end_spaces: Vec<String>,
 }

@@ -4,6 +4,7 @@
 //! change here loses a key, because some backup may need it. The *next* key is the spare to which
 //! running clients may switch (S14).
 
+pub mod holders;
 mod next;
 pub mod renewal;
 
@@ -124,22 +125,26 @@ impl SpaceKeys {
                 "this folder has no key for the space {space:?}; name only encrypted spaces"
             )));
         }
-        Ok(self.for_machine(spaces))
+        Ok(self.only(|space| spaces.is_none_or(|named| named.iter().any(|name| name == space))))
     }
 
-    /// The same for a listed machine. Its spaces may be plain, or have lost their keys.
-    pub fn for_machine(&self, spaces: Option<&[String]>) -> SpaceKeys {
-        let mut keys = SpaceKeys::of(self.present().map(|file| match spaces {
-            Some(spaces) if !spaces.contains(&file.space) => {
+    /// The present and next keys of the spaces that are `given`. The other spaces are blocked.
+    pub fn only(&self, is_given: impl Fn(&str) -> bool) -> SpaceKeys {
+        let mut keys = SpaceKeys::of(self.present().map(|file| {
+            if is_given(&file.space) {
+                file.clone()
+            } else {
                 KeyFile::blocking(&file.space, file.id)
             }
-            _ => file.clone(),
         }));
         keys.next = self.next.clone();
-        keys.next.retain(|space, file| {
-            self.is_ahead(file) && spaces.is_none_or(|it| it.contains(space))
-        });
+        keys.next.retain(|space, file| self.is_ahead(file) && is_given(space));
         keys
+    }
+
+    /// The present and the next keys, without the files that only block a space.
+    pub fn usable(&self) -> impl Iterator<Item = &KeyFile> {
+        self.present().chain(self.next.values()).filter(|file| file.key.is_some())
     }
 
     /// Adds other keys. Of two present keys of a space, the older becomes a spare. A next key stays

@@ -76,7 +76,7 @@ impl Comparison {
 
     /// Fails unless these machines would accept the folder's keys of their spaces.
     pub(crate) fn check_spaces_of(&self, chosen: &[&Machine]) -> Result<()> {
-        let is_needed = |space: &str| chosen.iter().any(|it| machines::gets_key(it, space));
+        let is_needed = |space: &str| chosen.iter().any(|it| machines::may_get_key(it, space));
         self.check_spaces(is_needed)?;
         let Some(space) = self.unfinished_spaces().iter().find(|it| is_needed(it)) else {
             return Ok(());

@@ -2,13 +2,15 @@
 //!
 //! A change and client 0's key go in, and a signed list comes out. [`servers`] finds out which list
 //! the servers use, and [`machine`] takes keys to a client's machine. [`setup`] lists a machine, so
-//! that changes reach it.
+//! that changes reach it. [`space_keys`] replaces the space keys that a withdrawn client key leaves
+//! behind.
 
 pub mod args;
 mod machine;
 mod report;
 mod servers;
 pub mod setup;
+pub(super) mod space_keys;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -27,8 +29,9 @@ use shared_registers::cluster::Paths;
 use shared_registers::ids::ClientId;
 use shared_registers::limits::MAX_CLIENTS;
 
+use self::space_keys::Withdrawal;
 use crate::commands::members::args::{ChangeArgs, ClientCommand};
-use crate::error::{BadInput, bad_input};
+use crate::error::{BadInput, CheckFailed, bad_input};
 use crate::final_check::{FinalCheck, HostSsh, hosts, revocations};
 use crate::health::operator_folder;
 use crate::output::HeldWarnings;
@@ -44,27 +47,38 @@ pub(super) enum Change {
     Rotate { ids: BTreeSet<u32>, lose_secrets: bool },
 }
 
+/// The listed machines that a change must reach. Missing any other only causes a warning.
+#[derive(Clone, Copy)]
+enum Targets<'a> {
+    All,
+    WithNewKey(&'a BTreeSet<u32>),
+}
+
 /// Runs `difato client`.
 pub fn run(command: ClientCommand) -> Result<()> {
     match command {
         ClientCommand::Setup(args) => setup::run(&args),
         ClientCommand::Update(args) => setup::update(&args),
         ClientCommand::Receive(args) => machine::receive(&args),
-        ClientCommand::Add { count, change } => make(&Change::Add(count), &change),
-        ClientCommand::Revoke(chosen) => make(&Change::Revoke(chosen.ids()), &chosen.change),
+        ClientCommand::Add { count, change } => make(&Change::Add(count), &change, false),
+        ClientCommand::Revoke(chosen) => {
+            make(&Change::Revoke(chosen.ids()), &chosen.change, chosen.keep_space_keys)
+        }
         ClientCommand::Rotate { chosen, lose_secrets } => {
-            make(&Change::Rotate { ids: chosen.ids(), lose_secrets }, &chosen.change)
+            let rotation = Change::Rotate { ids: chosen.ids(), lose_secrets };
+            make(&rotation, &chosen.change, chosen.keep_space_keys)
         }
         ClientCommand::Apply { file, force, ssh, folder } => {
             apply(file.as_deref(), &ChangeArgs { folder, force, ssh })
         }
         ClientCommand::List(args) => report::list(&Folder::open(&args.dir)?, args.json),
         ClientCommand::Export(args) => machine::export(&args),
+        ClientCommand::NotExported(args) => machine::not_exported(&args),
         ClientCommand::Install(args) => machine::install(&args),
     }
 }
 
-fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
+fn make(change: &Change, args: &ChangeArgs, keeps_space_keys: bool) -> Result<()> {
     let dir = &args.folder.dir;
     let is_revocation = matches!(change, Change::Revoke(_));
     let held = is_revocation.then(HeldWarnings::begin);
@@ -114,22 +128,33 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     }
     let asked = (host_ssh != HostSsh::Unused).then_some(hosts);
     let printed = report::changed(&folder, &new, &ids, asked, pending.as_ref(), args.folder.json);
-    let with_new_key = if is_revocation { BTreeSet::new() } else { ids };
-    let reached = reach_machines(&folder, remote.as_ref(), &with_new_key, &mut check);
-    operator_folder::remind(dir);
-    if !matches!(change, Change::Add(_)) {
-        remind_of_space_keys(&folder);
+    let is_confirmed = if is_revocation { pending.is_none() } else { hosts.all_confirm() };
+    let is_in_force = is_confirmed && published.is_ok() && followed.is_ok();
+    // A machine with the old list would go on encrypting secrets for a revoked client.
+    let is_target = |client: u32| is_revocation || ids.contains(&client);
+    let targets = match change {
+        Change::Revoke(_) => Targets::All,
+        _ => Targets::WithNewKey(&ids),
+    };
+    let reached = reach_machines(&folder, remote.as_ref(), targets, &mut check);
+    let withdrawal = Withdrawal { dir, clients: &ids, is_revocation };
+    match change {
+        Change::Add(_) => {}
+        _ if keeps_space_keys => withdrawal.keep_keys(),
+        _ => withdrawal.replace_keys(is_in_force, &mut check),
     }
+    operator_folder::remind(dir);
 
     let mut sent = published.and(remote.map_or(Ok(()), |remote| remote.check(&folder)));
-    if host_ssh == HostSsh::Tried {
-        // Scripts that copy the list by other means rely on the exit code 0.
-        if let Err(why) = std::mem::replace(&mut sent, Ok(())) {
-            output::eprint(&format!("{why:#}"));
-        }
+    // The answers of the hosts decide, because one that was missed now may have the list already.
+    if host_ssh == HostSsh::Tried
+        && let Err(why) = std::mem::replace(&mut sent, Ok(()))
+    {
+        output::eprint(&format!("{why:#}"));
     }
-    let so_far = both(reached, sent).and(followed).and(printed);
-    check.finish(|machine| with_new_key.contains(&machine.client), so_far)
+    let confirmed = if pending.is_some() { Err(CheckFailed.into()) } else { Ok(()) };
+    let so_far = both(reached, sent).and(followed).and(confirmed).and(printed);
+    check.finish(|machine| is_target(machine.client), so_far)
 }
 
 /// F12: refuses what would otherwise fail once the change is stored.
@@ -192,24 +217,6 @@ fn store_and_tell(change: &Change, args: &ChangeArgs) -> Result<(BTreeSet<u32>, 
     Ok(stored)
 }
 
-fn remind_of_space_keys(folder: &Folder) {
-    let encrypted = key_file::spaces(&folder.paths);
-    if encrypted.is_empty() {
-        return;
-    }
-    let dir = folder.paths.dir();
-    let encrypt = format!("difato space encrypt NAME --dir {} --client 0", quote_path(dir));
-    let steps = match machines::are_listed(dir) {
-        Ok(true) => format!("run `{encrypt}`"),
-        _ => format!("run `{encrypt} --prepare`, export its clients again, and run `{encrypt}`"),
-    };
-    output::eprint(&format!(
-        "if a client's files were stolen, the thief also has the keys of its encrypted spaces; for \
-         each, {steps} (this folder has {})",
-        encrypted.join(", ")
-    ));
-}
-
 /// A machine refuses its new key if the bundle has an earlier key of a space than it has.
 fn compare(change: &Change, args: &ChangeArgs) -> Result<()> {
     let dir = &args.folder.dir;
@@ -249,18 +256,25 @@ pub(super) fn store(
     Ok((ids, new))
 }
 
-/// Takes the list to the client machines. Those of the `changed` clients come first, because they
+/// Takes the list to the client machines. Those with a new key come first, because they
 /// cannot work without it. The others need it only for secrets.
 fn reach_machines(
     folder: &Folder,
     remote: Option<&Applied>,
-    changed: &BTreeSet<u32>,
+    targets: Targets,
     check: &mut FinalCheck,
 ) -> Result<()> {
     let dir = folder.paths.dir();
+    let changed = match targets {
+        Targets::All => &BTreeSet::new(),
+        Targets::WithNewKey(clients) => clients,
+    };
     match machines::are_listed(dir) {
         Ok(true) => {}
         Err(why) if changed.iter().any(|id| *id != 0) => return Err(why),
+        Err(why) if matches!(targets, Targets::All) => {
+            return Err(why.context("no client machine has the new list"));
+        }
         // The final check names a mistake in the file.
         Ok(false) | Err(_) => return Ok(()),
     }
@@ -274,6 +288,9 @@ fn reach_machines(
         ));
         check.skip_machines("they do not have this change yet");
         return Ok(());
+    }
+    if matches!(targets, Targets::All) {
+        return Visit::default().make(dir, |_| true)?.check("the new list of clients");
     }
     let own = Visit::default().make(dir, |it| changed.contains(&it.client))?;
     Visit::default().make(dir, |it| !changed.contains(&it.client))?.warn("the new list of clients");
@@ -356,7 +373,8 @@ fn apply(file: Option<&Path>, args: &ChangeArgs) -> Result<()> {
     let rotated: BTreeSet<u32> = list.roster.members.keys().copied().filter(rotated).collect();
     let host_ssh = if args.ssh { HostSsh::Required } else { HostSsh::Unused };
     let mut check = FinalCheck::new(&args.folder.dir, host_ssh);
-    let reached = reach_machines(&folder, remote.as_ref(), &rotated, &mut check);
+    let reached =
+        reach_machines(&folder, remote.as_ref(), Targets::WithNewKey(&rotated), &mut check);
     let mut so_far = both(reached, remote.iter().try_for_each(|remote| remote.check(&folder)));
     if so_far.is_ok() {
         let asked = Some(check.hosts(&folder)?).filter(|_| args.ssh);

@@ -15,7 +15,7 @@ use crate::catch_up;
 use crate::health::counters::Counters;
 use crate::health::is_verified;
 use crate::remote::ssh;
-use crate::units::name_clients;
+use crate::units::{list_clients, name_clients};
 
 pub(crate) const NOT_IN_FORCE: &str = "not yet in force";
 
@@ -90,10 +90,11 @@ fn pending(
     let names: Vec<String> = servers.iter().map(ssh::name).collect();
     let warning = format!(
         "{NOT_IN_FORCE}: the revocation of {} is not confirmed by {}, so a revoked key may still \
-         work; finish with `difato client apply --dir {} --ssh`",
+         work; finish with `difato client revoke --dir {} --ssh {}`",
         name_clients(&clients),
         names.join(", "),
-        quote_path(folder.paths.dir())
+        quote_path(folder.paths.dir()),
+        list_clients(&clients)
     );
     Some(Pending { clients, warning })
 }

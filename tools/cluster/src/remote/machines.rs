@@ -1,13 +1,16 @@
 //! Brings the listed client machines up to date, one at a time. The operator's folder goes in, and
 //! the machines that were missed come out. Progress goes to stderr.
 //!
-//! No record decides what a machine gets. Each visit offers all of its present files, and the
-//! machine itself refuses those of a restore that is not confirmed (G9).
+//! No record decides what a machine gets. Each visit offers all of its present files, with the keys
+//! of the spaces in which it has a right just then (F13). The machine itself refuses the files of a
+//! restore that is not confirmed (G9).
 
 pub(crate) mod admission;
 pub(crate) mod handed_back;
 pub mod ready_line;
+pub(crate) mod rights;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use ::client::directory;
@@ -18,17 +21,22 @@ use cluster_folder::clients::has_outdated_key;
 use cluster_folder::clients::install::check_keys;
 use cluster_folder::clients::receive::Received;
 use cluster_folder::machines::{FrontEnd, Machine, Machines};
+use cluster_folder::open_items::{Item, Kind, OpenItems, key_tag};
 use cluster_folder::revived_keys::RevivedKeys;
 use cluster_folder::shell::{quote, quote_path};
+use cluster_folder::space_keys::holders::Holders;
 use cluster_folder::space_keys::{NOT_OLDER, SpaceKeys};
+use coordination_client::key_file::{self, KeyFile};
 use shared_registers::cluster::Paths;
 use shared_registers::ids::ClientId;
 use zeroize::Zeroizing;
 
+pub use self::admission::admit_front_end;
+use self::rights::{Rights, is_held_for};
 use crate::output;
 use crate::remote::access::{self, UnitState};
 use crate::remote::client::{self, Account, Start};
-use crate::remote::open_items::Receipts;
+use crate::remote::open_items::{self, Receipts};
 use crate::remote::package::Replacement;
 use crate::remote::{next_steps, ssh};
 use crate::side_by_side::side_by_side;
@@ -52,6 +60,10 @@ pub(crate) struct Visit<'a> {
     pub(crate) serve: Option<&'a str>,
     /// It prints no progress, because another visit follows.
     pub(crate) is_quiet: bool,
+    /// A machine counts as missed if the rights are unknown, so that it would get no space key.
+    pub(crate) needs_keys: bool,
+    /// The front end gets the key of its space without a right, which a take-over gives it later.
+    pub(crate) precedes_admission: bool,
 }
 
 /// Why a machine was missed.
@@ -85,25 +97,70 @@ pub fn are_listed(dir: &Path) -> Result<bool> {
 /// Takes the present and the next key of a space to the machines that get them. Missing any other
 /// machine would be no reason to hold the space back.
 pub fn bring_key(dir: &Path, space: &str) -> Result<Missed> {
-    Visit::default().make(dir, |machine| gets_key(machine, space))
+    Visit { needs_keys: true, ..Visit::default() }
+        .make_by_rights(dir, |machine, rights| gets_key(machine, rights, space))
 }
 
 /// The same without progress, before a switch.
 pub fn bring_key_quietly(dir: &Path, space: &str) -> Result<Missed> {
-    Visit { is_quiet: true, ..Visit::default() }.make(dir, |machine| gets_key(machine, space))
+    let visit = Visit { needs_keys: true, is_quiet: true, ..Visit::default() };
+    visit.make_by_rights(dir, |machine, rights| gets_key(machine, rights, space))
 }
 
 /// Tells the machines that do not get the key of a space that it is encrypted (S2).
 pub fn block_space(dir: &Path, space: &str) -> Result<Missed> {
-    Visit::default().make(dir, |machine| !gets_key(machine, space))
+    Visit::default().make_by_rights(dir, |machine, rights| !gets_key(machine, rights, space))
 }
 
-/// Whether an account of the machine gets the key of this space.
-pub fn gets_key(machine: &Machine, space: &str) -> bool {
+/// The clients of the listed machines that get the key of this space.
+pub fn clients_with_key(dir: &Path, space: &str) -> Result<BTreeSet<u32>> {
+    let (machines, rights) = (Machines::load(&Paths::new(dir))?, Rights::ask(dir)?);
+    let getting = machines.active().filter(|machine| rights.gives_key_to(machine, space));
+    Ok(getting.map(|machine| machine.client).collect())
+}
+
+/// The clients of the listed machines that have a right in this space, and may lack its key. They
+/// get an open item, so that `status` names a machine that [`bring_key_to`] then misses (F9). The
+/// machines in `before` got the key before the rights were changed.
+pub fn note_lacking_key(dir: &Path, space: &str, before: &BTreeSet<u32>) -> Result<BTreeSet<u32>> {
+    let paths = Paths::new(dir);
+    let Some(KeyFile { id, .. }) = KeyFile::load(&key_file::path(&paths, space), space)? else {
+        return Ok(BTreeSet::new());
+    };
+    let (holders, items) = (Holders::load(&paths), OpenItems::load(&paths));
+    let item = |client: u32| Item::new(Kind::SpaceKey, client, key_tag(id));
+    let mut lacking = clients_with_key(dir, space)?;
+    lacking.retain(|client| {
+        let is_open =
+            items.unshared.contains(&item(*client)) || items.on_hosts.contains(&item(*client));
+        // Release 0.7.0 has brought its keys to the machines without a note.
+        let has_unnoted_key = before.contains(client) && !holders.knows_all_holders(space, id);
+        is_open || !(holders.was_sent(*client, space, id) || has_unnoted_key)
+    });
+    open_items::change(dir, |items| lacking.iter().for_each(|client| items.open(item(*client))));
+    Ok(lacking)
+}
+
+/// Takes their present files to the machines of these clients.
+pub fn bring_key_to(dir: &Path, clients: &BTreeSet<u32>) -> Result<Missed> {
+    let visit = Visit { needs_keys: true, ..Visit::default() };
+    visit.make(dir, |machine| clients.contains(&machine.client))
+}
+
+/// Without the rights, every machine that may get the key counts.
+fn gets_key(machine: &Machine, rights: &Result<Rights>, space: &str) -> bool {
+    match rights {
+        Ok(rights) => rights.gives_key_to(machine, space),
+        Err(_) => may_get_key(machine, space),
+    }
+}
+
+/// Whether the machine's entry lets one of its accounts get the key of this space, given a right.
+pub fn may_get_key(machine: &Machine, space: &str) -> bool {
     accounts(machine).any(|(_, spaces)| spaces.is_none_or(|all| all.iter().any(|it| it == space)))
 }
 
-/// Who gets keys on a machine, and of which spaces. `None` stands for all.
+/// Who gets keys on a machine, and of which spaces at most. `None` sets no limit.
 pub(crate) fn accounts(machine: &Machine) -> impl Iterator<Item = (Account, Option<&[String]>)> {
     let spaces = Some(&machine.front_end_spaces[..]);
     let front_end = machine.front_end.filter(|it| *it != FrontEnd::Excluded);
@@ -134,27 +191,46 @@ pub(crate) fn names(machines: &Machines) -> String {
 impl Visit<'_> {
     /// Goes to each chosen machine, also after a failure. The folder must not be locked.
     pub(crate) fn make(&self, dir: &Path, is_chosen: impl Fn(&Machine) -> bool) -> Result<Missed> {
+        self.make_by_rights(dir, |machine, _| is_chosen(machine))
+    }
+
+    fn make_by_rights(
+        &self,
+        dir: &Path,
+        is_chosen: impl Fn(&Machine, &Result<Rights>) -> bool,
+    ) -> Result<Missed> {
         let mut missed = Vec::new();
         let mut has_broken_one = false;
         let machines = Machines::load(&Paths::new(dir))?;
         if self.restore_is_confirmed {
             handed_back::close_spaces(dir)?;
+            // The keys follow the rights, which the backup may lack. A restart reports a failure.
+            let unknown = Err(anyhow!("the rights are not known yet"));
+            for machine in machines.active().filter(|machine| is_chosen(machine, &unknown)) {
+                let _ = admission::admit(dir, machine);
+            }
         }
+        let rights = self.ask_rights(dir, &machines);
         let guarded = self.guarded_spaces(&machines);
-        let mut receipts = Receipts::begin(dir, self);
-        for machine in machines.active().filter(|it| is_chosen(it)) {
+        let mut receipts = Receipts::begin(dir, self, rights.is_ok());
+        for machine in machines.active().filter(|machine| is_chosen(machine, &rights)) {
             // What stops one front end must not stop them all. After a restore, none serves anyway.
             let is_risky =
                 self.package.is_some() || (self.restart.is_some() && !self.restore_is_confirmed);
             let visited = if has_broken_one && is_risky {
                 Err(anyhow!("it was skipped because of the earlier failure").into())
             } else {
-                self.visit(dir, machine, &guarded)
+                self.visit(dir, machine, &rights, &guarded)
             };
             has_broken_one |= matches!(visited, Err(Miss::Broken(_)));
             receipts.note(machine, visited.is_ok(), matches!(visited, Err(Miss::Unconfirmed)));
             match visited {
                 Ok(_) if self.is_quiet => {}
+                Ok(remarks) if rights.is_err() => output::eprint(&format!(
+                    "{} (client {}) has got its files, but no new space keys, because the cluster \
+                     cannot be asked for its rights{remarks}",
+                    machine.name, machine.client
+                )),
                 Ok(remarks) => output::eprint(&format!(
                     "{} (client {}) is up to date{remarks}",
                     machine.name, machine.client
@@ -169,6 +245,17 @@ impl Visit<'_> {
             restore_is_confirmed: self.restore_is_confirmed,
             machines: missed,
         })
+    }
+
+    /// The cluster is not asked if no space key can leave the folder.
+    fn ask_rights(&self, dir: &Path, machines: &Machines) -> Result<Rights> {
+        let paths = Paths::new(dir);
+        let has_keys = !key_file::spaces(&paths).is_empty()
+            || !key_file::spaces_with_next_key(&paths).is_empty();
+        if self.skips_files || machines.is_empty() || !has_keys {
+            return Ok(Rights::default());
+        }
+        Rights::ask(dir)
     }
 
     /// A11: a front end that is new, or was down, learns from the others that its space had users.
@@ -186,14 +273,33 @@ impl Visit<'_> {
     }
 
     /// Returns the rest of the machine's line.
-    fn visit(&self, dir: &Path, machine: &Machine, guarded: &[String]) -> Result<String, Miss> {
+    fn visit(
+        &self,
+        dir: &Path,
+        machine: &Machine,
+        rights: &Result<Rights>,
+        guarded: &[String],
+    ) -> Result<String, Miss> {
+        if let Err(why) = rights
+            && self.needs_keys
+        {
+            return Err(anyhow!("{why:#}").into());
+        }
         if let Some(replacement) = self.package {
             replacement.install(&machine.name)?;
         }
         // Trouble with one account's folder must not keep the other from working.
         let updated = accounts(machine).map(|(account, spaces)| {
+            let is_given = |space: &str| {
+                let is_served = machine.front_end_spaces.first().is_some_and(|name| name == space);
+                (self.precedes_admission && account == Account::FrontEnd && is_served)
+                    || is_held_for(machine, account, space)
+                    || rights
+                        .as_ref()
+                        .is_ok_and(|rights| rights.gives_key(machine.client, spaces, space))
+            };
             let is_outdated =
-                !self.skips_files && self.send(dir, machine, account, spaces, guarded)?;
+                !self.skips_files && self.send(dir, machine, account, &is_given, guarded)?;
             match account {
                 Account::FrontEnd => {
                     let is_outdated = is_outdated || self.finds_restart_missed(machine)?;
@@ -224,14 +330,14 @@ impl Visit<'_> {
         dir: &Path,
         machine: &Machine,
         account: Account,
-        spaces: Option<&[String]>,
+        is_given: &dyn Fn(&str) -> bool,
         guarded: &[String],
     ) -> Result<bool, Miss> {
         let serve = self.serve.filter(|_| matches!(account, Account::FrontEnd));
         let is_confirmed = self.restore_is_confirmed;
         let offer = |takes_older_keys: bool| {
             let (bundle, restore) =
-                (bundle(dir, machine.client, spaces)?, (is_confirmed, takes_older_keys));
+                (bundle(dir, machine.client, is_given)?, (is_confirmed, takes_older_keys));
             client::send(&machine.name, account, bundle, restore, guarded, serve)
         };
         // After `--older-clients`, a machine that kept its later keys could not be reached by the
@@ -281,7 +387,7 @@ impl Visit<'_> {
 }
 
 /// The lock keeps a revocation from passing between the check and the reading of the keys.
-fn bundle(dir: &Path, client: u32, spaces: Option<&[String]>) -> Result<Zeroizing<Vec<u8>>> {
+fn bundle(dir: &Path, client: u32, is_given: &dyn Fn(&str) -> bool) -> Result<Zeroizing<Vec<u8>>> {
     let folder = Folder::lock(dir)?;
     let ids = [client].into();
     let is_outdated = has_outdated_key(&folder, &directory::load(&folder.paths)?, ClientId(client));
@@ -293,7 +399,8 @@ fn bundle(dir: &Path, client: u32, spaces: Option<&[String]>) -> Result<Zeroizin
         );
     }
     check_keys(&folder.paths, &ids)?;
-    let keys = SpaceKeys::read(&folder.paths)?.for_machine(spaces);
+    let keys = SpaceKeys::read(&folder.paths)?.only(is_given);
+    folder.note_sent(client, &keys)?;
     let mut bundle = Zeroizing::new(Vec::new());
     Writer::start(&mut *bundle, &folder.paths, &Party::Clients(ids), &keys)?.finish(|| Ok(()))?;
     Ok(bundle)

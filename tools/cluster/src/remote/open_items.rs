@@ -14,8 +14,8 @@ use cluster_folder::open_items::host::Difference;
 use cluster_folder::open_items::{Delivery, Item, Kind, OpenItems};
 use shared_registers::cluster::{Paths, ServerAddresses};
 
-use crate::addresses::is_trial;
 use crate::remote::client::Start;
+use crate::remote::holders;
 use crate::remote::machines::Visit;
 use crate::remote::ssh::{self, Prompts};
 use crate::remote::unit::DIR;
@@ -33,22 +33,26 @@ pub(crate) fn change(dir: &Path, change: impl FnOnce(&mut OpenItems)) {
     }
 }
 
-/// Gives the hosts what the folder has opened and closed. Without such items it uses no ssh.
-/// `obsolete` items are closed on the way, but are no reason to log in.
+/// Gives the hosts what the folder has opened and closed. It also brings them new notes on space
+/// keys (F14). Without either, it uses no ssh. `obsolete` items are closed on the way, but are no
+/// reason to log in.
 pub(crate) fn share(dir: &Path, obsolete: &BTreeSet<Item>) {
     // A revocation must not wait here for a silent host. It shares its items once it is in force.
     if ssh::stragglers::is_urgent() {
         return;
     }
     let Ok(folder) = Folder::open(dir) else { return };
+    if holders::are_unshared(&folder) {
+        let _ = holders::exchange(dir);
+    }
     let Folder { paths, cluster } = &folder;
     let items = OpenItems::load(paths);
     let opened = items.to_share(obsolete);
-    let has_hosts = folder.servers().next().is_none() && !is_trial(&folder);
-    if !has_hosts || (opened.is_empty() && items.closed.is_empty()) {
+    if !holders::has_hosts(&folder) || (opened.is_empty() && items.closed.is_empty()) {
         return;
     }
-    let difference = Difference { opened, closed: items.closed.union(obsolete).copied().collect() };
+    let closed = items.closed.union(obsolete).copied().collect();
+    let difference = Difference { opened, closed, hand_outs: None };
     let servers = folder.present_servers();
     let stored = side_by_side(&servers, |server| store(server, &difference));
     if stored.iter().flatten().count() <= cluster.f {
@@ -73,8 +77,12 @@ pub(crate) fn share(dir: &Path, obsolete: &BTreeSet<Item>) {
 fn store(server: &ServerAddresses, difference: &Difference) -> Result<()> {
     let bytes = serde_json::to_vec(difference)?;
     let input = ssh::feed(move |mut pipe| pipe.write_all(&bytes))?;
-    let words = ["timeout", STEP_SECONDS, "difato", "server", "catalog", "--dir", DIR, "--items"];
-    ssh::ask(server, Prompts::Refused, &words, input, ssh::drain)
+    ssh::ask(server, Prompts::Refused, &store_command(), input, ssh::drain)
+}
+
+/// The command that gives a host the [`Difference`] on its stdin.
+pub(super) fn store_command() -> [&'static str; 8] {
+    ["timeout", STEP_SECONDS, "difato", "server", "catalog", "--dir", DIR, "--items"]
 }
 
 /// Tells all operators that `difato cluster replace-keys` has ended.
@@ -94,8 +102,9 @@ pub(crate) struct Receipts {
 }
 
 impl Receipts {
-    pub(crate) fn begin(dir: &Path, visit: &Visit) -> Receipts {
+    pub(crate) fn begin(dir: &Path, visit: &Visit, has_space_keys: bool) -> Receipts {
         let mut delivery = Delivery::read(&Paths::new(dir));
+        delivery.has_space_keys = has_space_keys;
         delivery.confirms_restore = visit.restore_is_confirmed;
         delivery.starts_front_end = matches!(visit.restart, Some(Start::Enable));
         Receipts {

@@ -88,7 +88,7 @@ pub(super) async fn check_folder(dir: &Path, space: &str, force: bool) -> Result
     if force {
         return Ok(());
     }
-    comparison.check_machines(|machine| machines::gets_key(machine, space))
+    comparison.check_machines(|machine| machines::may_get_key(machine, space))
 }
 
 /// Runs a visit of the client machines, while the connection to the cluster stays alive.

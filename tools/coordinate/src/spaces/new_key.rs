@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use cluster_folder::Folder;
 use cluster_folder::shell::quote_path;
+use cluster_folder::space_keys::holders::Holders;
 use cluster_folder::space_keys::renewal::{highest_spare, next_counter};
 use cluster_tools::error::{BREAK_IN, Exit, bad_input};
 use cluster_tools::session::Interrupt;
@@ -241,8 +242,10 @@ impl<'a> NewKey<'a> {
         let prepared = self.next()?.filter(|next| next.id.counter > used);
         let was_prepared = prepared.is_some();
         // A client that has a withdrawn key must take this one as newer.
-        let counter =
-            next_counter(&folder, used.max(highest_spare(&self.paths, self.space.name())));
+        let highest = used.max(highest_spare(&self.paths, self.space.name()));
+        // Otherwise a client with a colleague's prepared key would seem to have this one (F14).
+        let handed_out = Holders::load(&self.paths).highest_counter(self.space.name());
+        let counter = next_counter(&folder, highest.max(handed_out));
         let next = prepared.map_or_else(|| KeyFile::generate(self.space.name(), counter), Ok)?;
         folder.note_new_space_key(&next)?;
         folder.set_next_key(&next)?;

@@ -13,6 +13,7 @@ use super::SignedCatalog;
 use crate::daily::notice::write_words;
 use crate::daily::settings::BackupPolicy;
 use crate::error::bad_input;
+use crate::space_keys::holders;
 use crate::state::read_whole;
 use crate::{LockedFolder, clients, folder, open_items};
 
@@ -22,8 +23,9 @@ pub const PROMISE: &str = "catalog.promise";
 
 const OVERTAKEN: &str = "another command is changing the catalog";
 
-pub(crate) fn files(paths: &Paths) -> [PathBuf; 3] {
-    [CATALOG, PROMISE, open_items::host::FILE].map(|name| paths.dir().join(name))
+pub(crate) fn files(paths: &Paths) -> [PathBuf; 4] {
+    [CATALOG, PROMISE, open_items::host::FILE, holders::HOST_FILE]
+        .map(|name| paths.dir().join(name))
 }
 
 /// A damaged file counts as none, so that the next change mends it.

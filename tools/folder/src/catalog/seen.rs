@@ -30,6 +30,8 @@ pub struct Seen {
     pub is_confirmed: bool,
     /// The spaces, with their key ids, that a restore has brought back although no key opens them.
     pub closed_spaces: Vec<(String, String)>,
+    /// F14: the fingerprint of the notes on space keys that a majority of the hosts has.
+    pub hand_outs_on_hosts: String,
     /// F10: by server id, the version of the client list that its host has last confirmed over ssh.
     enforced: BTreeMap<u16, u32>,
     /// The id of the generation to which those server ids belong.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use client::directory;
+use coordination::KeyId;
 use coordination_client::key_file::{KeyFile, SPARE};
 use protocol::generation::Origin;
 use shared_registers::cluster::{Cluster, Paths};
@@ -18,12 +19,13 @@ use crate::clients::list::ClientList;
 use crate::machines::{FrontEnd, Machine, Machines};
 use crate::plan_file::PlanFile;
 use crate::space_keys::SpaceKeys;
+use crate::space_keys::holders::Holders;
 
 /// The tags of a folder's space keys.
 #[derive(Default)]
 struct Tags {
-    /// The keys that their spaces have or may get, each with its space.
-    current: BTreeMap<u64, String>,
+    /// The keys that their spaces have or may get, each with its space and its id.
+    current: BTreeMap<u64, (String, KeyId)>,
     /// The keys that a bundle has, or that one of its keys has replaced.
     delivered: BTreeSet<u64>,
 }
@@ -43,7 +45,7 @@ impl Tags {
                 tags.delivered.insert(key_tag(file.id));
             }
             if !is_replaced {
-                tags.current.insert(key_tag(file.id), file.space);
+                tags.current.insert(key_tag(file.id), (file.space, file.id));
             }
         }
         tags
@@ -72,6 +74,8 @@ pub struct Delivery {
     pub confirms_restore: bool,
     /// Whether the front end is admitted and started too.
     pub starts_front_end: bool,
+    /// Whether the bundles have space keys, which they lack if the rights are unknown (F13).
+    pub has_space_keys: bool,
 }
 
 impl Delivery {
@@ -81,6 +85,7 @@ impl Delivery {
             space_keys: Tags::read(paths).delivered,
             confirms_restore: false,
             starts_front_end: false,
+            has_space_keys: true,
         }
     }
 
@@ -89,7 +94,9 @@ impl Delivery {
         if item.is(Kind::ClientKey) || item.is(Kind::ClientList) {
             self.confirms_restore || item.subject() <= u64::from(self.list_version)
         } else if item.is(Kind::SpaceKey) {
-            self.space_keys.contains(&item.subject())
+            self.has_space_keys && self.space_keys.contains(&item.subject())
+        } else if item.is(Kind::Files) {
+            self.has_space_keys
         } else if item.is(Kind::FrontEnd) {
             self.starts_front_end
         } else {
@@ -108,7 +115,7 @@ impl LockedFolder {
     }
 
     /// The hosts get these items too, so that colleagues need no saved keys to see them.
-    fn expose(&self, items: Vec<Item>) -> Result<()> {
+    pub fn expose(&self, items: Vec<Item>) -> Result<()> {
         let news = super::exposed::news(&super::exposed::load(&self.paths), items);
         // The note comes last, because the run after a crash skips what is noted.
         self.open_items(news.clone())?;
@@ -124,13 +131,16 @@ impl LockedFolder {
         let (revoked, rotated): (BTreeSet<u32>, BTreeSet<u32>) =
             withdrawn.partition(|id| new.roster.is_revoked(*id));
 
-        let mut exposures = Vec::new();
+        let (holders, mut exposures) = (Holders::load(&self.paths), Vec::new());
         for (kind, clients) in [(Kind::KeyOfRevoked, &revoked), (Kind::KeyOfRotated, &rotated)] {
-            for (tag, space) in &tags.current {
-                // Nothing says which keys a client without a listed machine was given.
+            for (tag, (space, key)) in &tags.current {
+                // The command adds the keys that follow from the rights, once it can ask (F15).
                 let had_key = |id: &&u32| {
                     let machine = machines.iter().find(|machine| machine.client == **id);
-                    machine.is_none_or(|machine| may_have_key(machine, space))
+                    let is_allowed = machine.is_none_or(|machine| may_have_key(machine, space));
+                    **id == 0
+                        || holders.was_given(**id, space, *key)
+                        || (is_allowed && !holders.knows_all_holders(space, *key))
                 };
                 exposures.extend(clients.iter().find(had_key).map(|id| Item::new(kind, *id, *tag)));
             }
@@ -187,6 +197,7 @@ impl LockedFolder {
 
     /// Notes that the machines of a space need this key, which the space is about to get.
     pub fn note_new_space_key(&self, file: &KeyFile) -> Result<()> {
+        self.note_made_key(&file.space, file.id)?;
         let machines = self.listed_machines();
         let users = machines.iter().filter(|machine| uses_key(machine, &file.space));
         let tag = key_tag(file.id);
@@ -203,13 +214,14 @@ impl LockedFolder {
     pub fn note_changed_machine(&self, old: Option<&Machine>, new: &Machine) -> Result<()> {
         let tags = Tags::read(&self.paths);
         let had_key = |space: &str| old.is_some_and(|old| may_have_key(old, space));
-        let lost = tags.current.iter().filter(|(_, space)| had_key(space));
-        let lost = lost.filter(|(_, space)| !may_have_key(new, space));
+        let lost = tags.current.iter().filter(|(_, (space, _))| had_key(space));
+        let lost = lost.filter(|(_, (space, _))| !may_have_key(new, space));
         self.expose(
             lost.map(|(tag, _)| Item::new(Kind::KeyOfNarrowed, new.client, *tag)).collect(),
         )?;
 
-        let gains_key = tags.current.values().any(|space| uses_key(new, space) && !had_key(space));
+        let gains_key =
+            tags.current.values().any(|(space, _)| uses_key(new, space) && !had_key(space));
         let gains_account = old.is_none_or(|old| old.name != new.name || (new.user && !old.user));
         let gains_front_end = new.front_end == Some(FrontEnd::Serving)
             && old.is_none_or(|old| old.front_end.is_none());

@@ -61,14 +61,16 @@ impl LockedFolder {
         folder::write_toml(&self.paths, &self.paths.dir().join(FILE), &Lines { items })
     }
 
-    /// Takes the items of the saved keys.
+    /// Takes the items of the saved keys, and their notes of who was given which key.
     pub(crate) fn take_exposed(&self, saved: &Files) -> Result<()> {
+        self.take_holders(saved)?;
         self.note_exposed(saved.get(FILE).map(|bytes| parse(bytes)).unwrap_or_default())
     }
 
-    /// Gives the folder and the saved keys each other's items.
+    /// Gives the folder and the saved keys each other's items and notes.
     pub(crate) fn save_exposed(&self, saved: &mut Files) -> Result<()> {
         self.take_exposed(saved)?;
+        self.save_holders(saved)?;
         let items = load(&self.paths);
         if !items.is_empty() {
             saved.insert(FILE.to_owned(), toml::to_string(&Lines { items })?.into_bytes().into());

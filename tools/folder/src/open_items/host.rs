@@ -12,6 +12,7 @@ use shared_registers::ids::ServerId;
 
 use super::Item;
 use crate::daily::notice::write_words;
+use crate::space_keys::holders::HandOuts;
 use crate::state::read_whole;
 use crate::{LockedFolder, folder};
 
@@ -20,10 +21,13 @@ pub(crate) const FILE: &str = "catalog.items";
 pub const MAX_ITEMS: usize = ITEM_WORDS;
 
 /// What a folder sends to the hosts.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct Difference {
     pub opened: Vec<Item>,
     pub closed: Vec<Item>,
+    /// F14: the host answers with those of all folders. Release 0.7.0 ignores this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hand_outs: Option<HandOuts>,
 }
 
 fn path(paths: &Paths) -> PathBuf {
@@ -43,7 +47,7 @@ pub(crate) fn announce(paths: &Paths, id: ServerId) -> io::Result<()> {
 }
 
 impl LockedFolder {
-    pub fn accept_open_items(&self, Difference { opened, closed }: &Difference) -> Result<()> {
+    pub fn accept_open_items(&self, Difference { opened, closed, .. }: &Difference) -> Result<()> {
         let mut items = stored(&self.paths);
         items.retain(|item| !closed.contains(item) && !opened.contains(item));
         items.extend(opened);

@@ -31,13 +31,14 @@ pub enum ClientCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Refuse clients from now on. This cannot be undone.
+    /// Refuse clients from now on, and replace the space keys that they may hold.
     ///
-    /// It tries the hosts over ssh even without --ssh, unless you give --force. With --ssh, ssh may
-    /// ask for a password, and a host that is missed makes the command fail.
+    /// This cannot be undone. It tries the hosts over ssh even without --ssh, unless you give
+    /// --force. With --ssh, ssh may ask for a password. It exits with 0 only if all is in force.
+    /// Otherwise take the steps that it prints, and run it again.
     #[command(after_help = WHERE)]
     Revoke(ChosenArgs),
-    /// Give clients new keys, and refuse their old ones.
+    /// Give clients new keys, refuse their old ones, and replace the space keys that they may hold.
     #[command(after_help = WHERE)]
     Rotate {
         /// The clients.
@@ -68,6 +69,8 @@ pub enum ClientCommand {
     /// Take a client's files to its machine, or write them to stdout for `difato client install`.
     #[command(after_help = EXPORT)]
     Export(ExportArgs),
+    /// Say that no exported files of these clients are in use, so that they hold no new key back.
+    NotExported(NotExportedArgs),
     /// Unpack a client's files for this user. Commands such as `difato lock` then find them.
     Install(InstallArgs),
     /// What `setup` and `update` run on a machine. It reads a bundle on stdin, and prints JSON.
@@ -103,8 +106,8 @@ pub struct SetupArgs {
     /// Use this client id, as for a machine that has its key already [default: add a client].
     #[arg(long)]
     pub(crate) id: Option<u32>,
-    /// Give the machine the keys of only these encrypted spaces. With --etcd, it also gets the key
-    /// of the space that it serves [default: all].
+    /// Give the machine the keys of at most these encrypted spaces. With --etcd, it also gets the
+    /// key of the space that it serves [default: all in which its client has a right].
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub(crate) spaces: Option<Vec<String>>,
 }
@@ -160,6 +163,9 @@ follow without a restart. For servers on other machines, give --ssh, or run `dif
 there with a copy of keys/clients.key. See docs/tasks/client-keys.md.";
 
 const EXPORT: &str = "\
+The bundle has the keys of the spaces in which the client has a right, so give the rights first.
+While the cluster is stopped, name the spaces with --spaces.
+
 Example: difato client export --dir c --id 1 --to app";
 
 /// `difato client export`.
@@ -172,12 +178,30 @@ pub struct ExportArgs {
     #[arg(long, value_name = "IDS", value_parser = ids)]
     pub(crate) id: BTreeSet<u32>,
     /// Export the keys of only these encrypted spaces, or of none with ''. The client cannot use
-    /// the other encrypted spaces [default: all].
+    /// the other encrypted spaces [default: all in which it has a right].
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub(crate) spaces: Option<Vec<String>>,
+    /// Admit the client to the space `etcd`, because it is to run a front end for the etcd API.
+    #[arg(long)]
+    pub(crate) etcd: bool,
+    /// Admit it to this space in place of `etcd`. It then gets no other space key, unless --spaces
+    /// names some. Give the front end the same name with --space.
+    #[arg(long, value_name = "SPACE", requires = "etcd")]
+    pub(crate) serve: Option<String>,
     /// Install the files on this machine over ssh, for the user who logs in there.
     #[arg(long, value_name = "[USER@]MACHINE")]
     pub(crate) to: Option<String>,
+}
+
+/// `difato client not-exported`.
+#[derive(Args)]
+pub struct NotExportedArgs {
+    /// Client ids, such as 7 or 1,4-6.
+    #[arg(required = true, value_parser = ids)]
+    pub(crate) clients: Vec<BTreeSet<u32>>,
+    /// The operator's folder.
+    #[arg(long, env = "DIFATO_DIR")]
+    pub(crate) dir: PathBuf,
 }
 
 /// `difato client install`.
@@ -221,6 +245,10 @@ pub struct ChosenArgs {
     /// Client ids, such as 7 or 1,4-6.
     #[arg(required = true, value_parser = ids)]
     clients: Vec<BTreeSet<u32>>,
+    /// Do not replace the keys of their spaces. Whoever has their old files can then decrypt new
+    /// values in backups and on the servers' disks.
+    #[arg(long)]
+    pub(crate) keep_space_keys: bool,
     #[command(flatten)]
     pub(crate) change: ChangeArgs,
 }

@@ -1,10 +1,12 @@
 //! `difato client export` and `difato client install`: the files of some clients go into a
-//! bundle, and come out on the clients' machine.
+//! bundle, and come out on the clients' machine. No command updates that machine, so the export is
+//! noted (F14).
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Context, Result, anyhow};
 use cluster_folder::bundle::{Input, Party, Writer};
 use cluster_folder::clients::install::Restore;
 use cluster_folder::clients::install::check_keys;
@@ -13,31 +15,47 @@ use cluster_folder::files::cannot_replace;
 use cluster_folder::shell::quote_path;
 use cluster_folder::space_keys::SpaceKeys;
 use cluster_folder::{Folder, clients};
+use coordination_client::admin::ETCD_SPACE;
 use coordination_client::key_file::{self, KeyFile};
 use nix::unistd::{Uid, User};
 use shared_registers::cluster::Paths;
+use shared_registers::ids::ClientId;
 use zeroize::Zeroizing;
 
-use crate::commands::members::args::{ExportArgs, InstallArgs, ReceiveArgs};
+use crate::commands::members::args::{ExportArgs, InstallArgs, NotExportedArgs, ReceiveArgs};
 use crate::error::bad_input;
+use crate::health::comparison::own_list;
 use crate::local::fitting::fit_if_due;
+use crate::remote::holders;
+use crate::remote::machines::admission;
+use crate::remote::machines::rights::Rights;
 use crate::session::runtime;
+use crate::units::name_clients;
 use crate::{catch_up, environment, output, remote};
 
 pub(super) fn export(args: &ExportArgs) -> Result<()> {
     runtime()?.block_on(fit_if_due(&args.dir));
     let paths = Paths::new(&args.dir);
-    let named = args.spaces.as_deref().map(space_names);
-    if !Folder::open(&args.dir)?.has_never_run() {
-        let comparison = catch_up::compare(&args.dir)?;
+    let has_run = !Folder::open(&args.dir)?.has_never_run();
+    let comparison = has_run.then(|| catch_up::compare(&args.dir)).transpose()?;
+    if let Some(comparison) = &comparison {
         comparison.check_clients(args.id.iter().copied())?;
-        comparison
-            .check_spaces(|space| named.as_ref().is_none_or(|it| it.contains(&space.into())))?;
+        comparison.check_spaces(|space| {
+            named_spaces(args).is_some_and(|named| named.iter().any(|name| name == space))
+        })?;
     }
     check_keys(&paths, &args.id)?;
-    let party = Party::Clients(args.id.clone());
     let keys = SpaceKeys::read(&paths)?;
-    let spaces = keys.for_client(named.as_deref())?;
+    keys.for_client(args.spaces.as_deref().map(space_names).as_deref())?;
+    // A bundle that cannot be written must neither admit a client nor be noted.
+    let stdout =
+        args.to.is_none().then(|| output::for_bundle("difato client install")).transpose()?;
+    admit(args)?;
+    let given = given_spaces(args, &paths)?;
+    comparison
+        .iter()
+        .try_for_each(|comparison| comparison.check_spaces(|space| given.contains(space)))?;
+    let spaces = keys.only(|space| given.contains(space));
     for space in keys.unfinished() {
         output::eprint(&format!(
             "the change of the key of the space {space:?} is unfinished; if this bundle does not \
@@ -52,13 +70,134 @@ pub(super) fn export(args: &ExportArgs) -> Result<()> {
              case, export this bundle again afterwards",
         );
     }
-    let Some(machine) = &args.to else {
-        let stdout = output::for_bundle("difato client install")?;
-        return Writer::start(stdout, &paths, &party, &spaces)?.finish(|| Ok(()));
+    let note = |keys: &SpaceKeys| {
+        let noted = Folder::lock(&args.dir)?.note_exported(&args.id, keys);
+        noted.context("the export cannot be noted, so a revocation would cut this client off")
     };
-    let mut bundle = Zeroizing::new(Vec::new());
-    Writer::start(&mut *bundle, &paths, &party, &spaces)?.finish(|| Ok(()))?;
-    output::print(&format!("{machine}: {}", remote::client::install(machine, bundle)?.trim_end()))
+    // A next key is noted only once it has left, because the space may switch to it from then on.
+    note(&SpaceKeys::of(spaces.present().cloned()))?;
+    let party = Party::Clients(args.id.clone());
+    if let Some(stdout) = stdout {
+        Writer::start(stdout, &paths, &party, &spaces)?.finish(|| Ok(()))?;
+    }
+    let install = |machine: &String| -> Result<String> {
+        let mut bundle = Zeroizing::new(Vec::new());
+        Writer::start(&mut *bundle, &paths, &party, &spaces)?.finish(|| Ok(()))?;
+        Ok(format!("{machine}: {}", remote::client::install(machine, bundle)?.trim_end()))
+    };
+    let installed = args.to.as_ref().map(install).transpose()?;
+    note(&spaces)?;
+    tell_hosts(&args.dir, "this export");
+    installed.map_or(Ok(()), |line| output::print(&line))
+}
+
+/// The space of the front end that the clients are to run, if any.
+fn served_space(args: &ExportArgs) -> Option<&str> {
+    args.etcd.then(|| args.serve.as_deref().map_or(ETCD_SPACE, str::trim))
+}
+
+/// The only spaces whose keys the bundle may have. `None` sets no limit.
+fn named_spaces(args: &ExportArgs) -> Option<Vec<String>> {
+    if args.spaces.is_none() && args.serve.is_none() {
+        return None;
+    }
+    let mut named = space_names(args.spaces.as_deref().unwrap_or_default());
+    named.extend(served_space(args).map(str::to_owned));
+    Some(named)
+}
+
+fn admit(args: &ExportArgs) -> Result<()> {
+    let Some(space) = served_space(args) else { return Ok(()) };
+    let unadmitted = || {
+        format!(
+            "nothing was exported, because only a running cluster can admit a client to {space}"
+        )
+    };
+    let rights = Rights::ask(&args.dir).with_context(unadmitted)?;
+    if rights.are_first {
+        let has_no_need = args.id.iter().all(|id| rights.admits(*id, space));
+        return if has_no_need { Ok(()) } else { Err(anyhow!("{}; start it first", unadmitted())) };
+    }
+    if args.serve.is_some() {
+        admission::check_exists(&args.dir, space)?;
+    }
+    args.id.iter().try_for_each(|id| admission::admit_front_end(&args.dir, *id, space))
+}
+
+/// F13: the spaces in which one of the clients has a right, as far as `--spaces` allows.
+fn given_spaces(args: &ExportArgs, paths: &Paths) -> Result<BTreeSet<String>> {
+    let named = named_spaces(args);
+    let mut spaces: BTreeSet<String> = key_file::spaces(paths).into_iter().collect();
+    spaces.extend(key_file::spaces_with_next_key(paths));
+    spaces.retain(|space| named.as_ref().is_none_or(|named| named.contains(space)));
+    if spaces.is_empty() || args.id.contains(&0) {
+        return Ok(spaces);
+    }
+    let asked = if paths.client_keys(ClientId(0)).exists() {
+        Rights::ask(&args.dir)
+    } else {
+        Rights::ask_as(&args.dir, &args.id)
+    };
+    let rights = match asked {
+        Ok(rights) => rights,
+        Err(why) if named.is_some() => {
+            output::eprint(&format!(
+                "not checked: the rights in the named spaces, because {why:#}"
+            ));
+            return Ok(spaces);
+        }
+        Err(why) => {
+            return Err(anyhow!(
+                "nothing was exported, because {why:#}; start the cluster, or name the spaces \
+                 whose keys the client is to get with --spaces"
+            ));
+        }
+    };
+    let is_given =
+        |space: &String| args.id.iter().any(|id| rights.gives_key(*id, named.as_deref(), space));
+    if let Some(space) = spaces.iter().find(|space| named.is_some() && !is_given(space)) {
+        return Err(bad_input(format!(
+            "nothing was exported, because the space {space} gives {} no right; first give one \
+             with `difato space change`, or add --etcd for a front end",
+            name_clients(&args.id)
+        )));
+    }
+    spaces.retain(is_given);
+    Ok(spaces)
+}
+
+/// F14: the note stays in the folder if the hosts do not answer, and each later command tries again.
+fn tell_hosts(dir: &Path, what: &str) {
+    if Folder::open(dir).is_ok_and(|folder| holders::are_unshared(&folder))
+        && let Err(why) = holders::exchange(dir)
+    {
+        output::eprint(&format!(
+            "other folders do not know of {what} yet, because {why:#}; if you have colleagues, \
+             correct that, and run `difato client apply --dir {} --ssh`",
+            quote_path(dir)
+        ));
+    }
+}
+
+/// Runs `difato client not-exported`.
+pub(super) fn not_exported(args: &NotExportedArgs) -> Result<()> {
+    let folder = Folder::open(&args.dir)?;
+    folder.signing_key(0)?;
+    catch_up::compare(&args.dir)?;
+    let clients: BTreeSet<u32> = args.clients.iter().flatten().copied().collect();
+    let count = own_list(&folder)?.roster.clients(folder.cluster.clients);
+    if let Some(id) = clients.iter().find(|id| **id >= count) {
+        let last = count - 1;
+        return Err(bad_input(format!("unknown client {id}: the cluster has clients 0 to {last}")));
+    }
+    // The operator's word covers only the exports that this folder knows, so it learns them first.
+    let _ = holders::exchange(&args.dir);
+    Folder::lock_as_owner(&args.dir)?.note_not_exported(&clients)?;
+    tell_hosts(&args.dir, "this");
+    output::print(&format!(
+        "Noted that no exported files of {} are in use.",
+        name_clients(&clients)
+    ))
 }
 
 /// The names in `--spaces`.

@@ -10,6 +10,8 @@ use cluster_folder::clients::has_outdated_key;
 use cluster_folder::clients::list::ClientList;
 use cluster_folder::machines::Machines;
 use cluster_folder::shell::quote_path;
+use cluster_folder::space_keys::holders::Holders;
+use coordination_client::key_file;
 use protocol::roster::slots::Notice;
 use serde::Serialize;
 use shared_registers::ids::ClientId;
@@ -35,6 +37,9 @@ struct ClientRow {
     key_file: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     machine: Option<String>,
+    /// Set if the client may have exported files with space keys, which no command updates.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    exported: bool,
     /// Set for a revoked client while a host has not confirmed that.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     not_yet_in_force: bool,
@@ -57,6 +62,8 @@ impl Report {
     ) -> Report {
         // A mistake in that file must not hide a change of keys.
         let machines = Machines::load_with_lost(&folder.paths).unwrap_or_default();
+        let holders = Holders::load(&folder.paths);
+        let has_space_keys = !key_file::spaces(&folder.paths).is_empty();
         let client = |id| {
             let (active, path) =
                 (!directory.revoked.contains(&id), folder.paths.client_keys(ClientId(id)));
@@ -65,7 +72,8 @@ impl Report {
             let key_file = works.then(|| path.display().to_string());
             let machine = machines.of_client(id).map(|it| it.name.clone());
             let state = if active { "active" } else { "revoked" };
-            ClientRow { id, state, key_file, machine, not_yet_in_force: false }
+            let exported = active && has_space_keys && holders.is_exported(id, &machines);
+            ClientRow { id, state, key_file, machine, exported, not_yet_in_force: false }
         };
         let expected = list.map(|list| Notice::of(&list.roster)).unwrap_or_default();
         let hosts = servers::notices(folder).into_iter();
@@ -100,12 +108,16 @@ impl Report {
         let last = if has_machines { "machine" } else { "" };
         // The state has the width of "revoked" in every list, so that the rows of two lists align.
         let head = ["client", "state  ", "key file", last].map(str::to_owned).to_vec();
-        let row = |ClientRow { id, state, key_file, machine, not_yet_in_force }: &ClientRow| {
+        let row = |client: &ClientRow| {
+            let ClientRow { id, state, key_file, machine, exported, not_yet_in_force } = client;
             let mut cells = vec![id.to_string(), (*state).to_owned()];
             if key_file.is_some() || machine.is_some() {
                 cells.push(key_file.clone().unwrap_or_default());
             }
             cells.extend(machine.clone());
+            if *exported && let Some(last) = cells.last_mut() {
+                *last += "  (exported)";
+            }
             if *not_yet_in_force && let Some(last) = cells.last_mut() {
                 *last += &format!("  ({NOT_IN_FORCE})");
             }

@@ -12,6 +12,7 @@ use cluster_folder::clients::install::check_keys;
 use cluster_folder::machines::{FrontEnd, Machine, Machines, parse_name};
 use cluster_folder::shell::{quote, quote_path};
 use cluster_folder::space_keys::SpaceKeys;
+use cluster_folder::space_keys::holders::Holders;
 use coordination_client::admin::ETCD_SPACE;
 
 use super::args::{SetupArgs, UpdateArgs};
@@ -36,7 +37,7 @@ pub(super) fn run(args: &SetupArgs) -> Result<()> {
     let (folder, comparison) = open(&args.dir)?;
     let wanted = wanted_machine(&folder, args, &comparison)?;
     if args.serve.is_some() {
-        admission::check_exists(&args.dir, &wanted)?;
+        admission::check_exists(&args.dir, served_space(&wanted))?;
     } else if args.etcd {
         admission::check(&args.dir, &wanted)?;
     }
@@ -167,7 +168,8 @@ pub fn prepare_front_end(
     comparison.check_spaces_of(&[&wanted])?;
     let machine = enrol(&folder, wanted, package)?;
     tell_servers(&folder, &machine)?;
-    Visit::default().make(dir, |it| it.client == machine.client)?.check("the set-up")?;
+    let visit = Visit { precedes_admission: true, ..Visit::default() };
+    visit.make(dir, |it| it.client == machine.client)?.check("the set-up")?;
     Ok(machine.client)
 }
 
@@ -276,7 +278,7 @@ fn enrol(folder: &Folder, mut machine: Machine, package: Option<&Path>) -> Resul
         everywhere::check_sudo(folder.paths.dir())?;
     }
     install_where_lacking(slice::from_ref(&machine.name), package)?;
-    check_installed(folder, &machine)?;
+    let has_key = check_installed(folder, &machine)?;
     let folder = Folder::lock(folder.paths.dir())?;
     // Another command may have listed it meanwhile.
     check_id(&folder, &machine)?;
@@ -285,7 +287,14 @@ fn enrol(folder: &Folder, mut machine: Machine, package: Option<&Path>) -> Resul
         let (ids, _) = store(&folder, &Change::Add(1), false)?;
         machine.client = *ids.first().expect("one was asked for");
     }
+    let listed = Machines::load(&folder.paths)?;
+    let is_adopted = has_key && listed.of_client(machine.client).is_none();
     folder.list_machine(&machine)?;
+    // From now on, commands update the files that an export has put on this machine (F14).
+    let listed = Machines::load(&folder.paths)?;
+    if is_adopted && Holders::load(&folder.paths).is_exported(machine.client, &listed) {
+        folder.note_not_exported(&[machine.client].into())?;
+    }
     catch_up::publish(folder.unlock().paths.dir())?;
     Ok(machine)
 }
@@ -303,7 +312,8 @@ fn check_id(folder: &Folder, wanted: &Machine) -> Result<()> {
 
 /// Programs pick any key of their folder, so a new id must not join another. Only the operator can
 /// say that a machine keeps an id: on its own word, it could ask for the key of any client.
-fn check_installed(folder: &Folder, machine: &Machine) -> Result<()> {
+/// Returns whether the machine has the key of its client already.
+fn check_installed(folder: &Folder, machine: &Machine) -> Result<bool> {
     let name = &machine.name;
     let machines = Machines::load(&folder.paths)?;
     let mut installed = Vec::new();
@@ -326,6 +336,7 @@ fn check_installed(folder: &Folder, machine: &Machine) -> Result<()> {
     {
         return Err(has_two_ids(name, kept, other));
     }
+    let has_key = installed.iter().any(|(_, ids)| ids.contains(&machine.client));
     for (account, ids) in installed {
         let at = account.folder();
         let Some(id) = ids.first().filter(|_| !ids.contains(&machine.client)) else { continue };
@@ -339,7 +350,7 @@ fn check_installed(folder: &Folder, machine: &Machine) -> Result<()> {
              that folder away"
         )));
     }
-    Ok(())
+    Ok(has_key)
 }
 
 /// The front end should keep its id, because it needs that client's rights to go on serving.
@@ -373,7 +384,12 @@ fn start(dir: &Path, machine: &Machine, args: &SetupArgs) -> Result<()> {
     let space = served_space(machine);
     let is_unusual = args.etcd && space != ETCD_SPACE && !client::was_taken_over(&machine.name)?;
     let serve = (args.serve.is_some() || is_unusual).then_some(space);
-    let visit = Visit { restart: args.etcd.then_some(Start::Enable), serve, ..Visit::default() };
+    let visit = Visit {
+        restart: args.etcd.then_some(Start::Enable),
+        serve,
+        needs_keys: true,
+        ..Visit::default()
+    };
     let missed = visit.make(dir, |it| it.client == machine.client)?;
     match missed.causes() {
         Some(causes) if missed.awaits_confirmation() => {

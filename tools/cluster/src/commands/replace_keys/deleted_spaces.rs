@@ -3,15 +3,12 @@
 //! The libraries create a space with the key that their folder has for its name, and a restore may
 //! bring the space back. Without this step, a stolen key would then open new values.
 
-use std::collections::BTreeSet;
-use std::path::Path;
-
 use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::space_keys::SpaceKeys;
-use coordination_client::Coordination;
 
 use super::{ReplaceKeysArgs, say, steps};
+use crate::commands::members::space_keys::existing_spaces;
 use crate::remote::machines::{self, Visit};
 use crate::session;
 
@@ -32,18 +29,11 @@ pub(super) fn replace_keys(args: &ReplaceKeysArgs) -> Result<()> {
     }
     drop(folder);
     steps::save(args)?;
-    let gets_one = |machine: &_| deleted.iter().any(|space| machines::gets_key(machine, space));
-    let visit = Visit { is_quiet: true, ..Visit::default() };
+    let gets_one = |machine: &_| deleted.iter().any(|space| machines::may_get_key(machine, space));
+    let visit = Visit { is_quiet: true, needs_keys: true, ..Visit::default() };
     visit.make(&args.dir, gets_one)?.check("the new key of a deleted space")?;
     for space in &deleted {
         say(&format!("The deleted space {space} has a new key, in case it is created again."));
     }
     Ok(())
-}
-
-async fn existing_spaces(dir: &Path) -> Result<BTreeSet<String>> {
-    let service = Coordination::connect(dir, Some(0))?;
-    let spaces = service.spaces().await;
-    service.close().await;
-    Ok(spaces?.into_iter().map(|info| info.name).collect())
 }

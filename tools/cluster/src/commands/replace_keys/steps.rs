@@ -1,7 +1,6 @@
 //! The steps of `difato cluster replace-keys`. Each saves its new keys before it hands them out.
 
 use std::collections::BTreeSet;
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,16 +14,15 @@ use super::plan::Plan;
 use super::{ReplaceKeysArgs, read_earlier_keys, say};
 use crate::commands::generation::args::{ChangeArgs, KeysArg, ProgramArgs};
 use crate::commands::generation::change;
+use crate::commands::members::space_keys::encrypt;
 use crate::commands::members::{self, Change};
-use crate::error::BREAK_IN;
-use crate::final_check::IS_A_STEP;
 use crate::health::counters::Counters;
 use crate::health::{self, STATUS_TIMEOUT, StatusReport};
 use crate::remote::client::Start;
 use crate::remote::machines::Visit;
 use crate::remote::{self, everywhere, ssh};
 use crate::session::Operator;
-use crate::{catch_up, output, session};
+use crate::{catch_up, session};
 
 /// How long the servers must serve before the next one restarts.
 const STEADY: Duration = Duration::from_secs(1);
@@ -146,34 +144,13 @@ fn change_args(args: &ReplaceKeysArgs, with_saved_keys: bool) -> ChangeArgs {
 }
 
 pub(super) fn replace_space_key(args: &ReplaceKeysArgs, space: &str) -> Result<()> {
-    encrypt(args, space, &["--prepare"])?;
+    encrypt(&args.dir, space, &["--prepare"])?;
     save(args)?;
     switch_space_key(args, space)
 }
 
 pub(super) fn switch_space_key(args: &ReplaceKeysArgs, space: &str) -> Result<()> {
-    encrypt(args, space, &[])?;
+    encrypt(&args.dir, space, &[])?;
     say(&format!("The space {space} has a new key."));
     save(args)
-}
-
-/// `space encrypt` is in a crate above this one. Its advice does not apply here, so only its last
-/// line is shown, and only if it fails.
-fn encrypt(args: &ReplaceKeysArgs, space: &str, flags: &[&str]) -> Result<()> {
-    let ended = Command::new("/proc/self/exe")
-        .args(["space", "encrypt", "--client", "0"])
-        .args(flags)
-        .arg("--dir")
-        .arg(&args.dir)
-        .args(["--", space])
-        .envs(ssh::connections_for_child())
-        .env(IS_A_STEP, "1")
-        .output()?;
-    let said = String::from_utf8_lossy(&ended.stderr);
-    let mut lines = said.lines().map(|line| line.trim_start_matches("difato: "));
-    // The operator must hear of values that did not open.
-    lines.clone().filter(|line| line.contains(BREAK_IN)).for_each(output::eprint);
-    let why = lines.next_back().map_or(ended.status.to_string(), str::to_owned);
-    ensure!(ended.status.success(), "the space {space}: {why}");
-    Ok(())
 }

@@ -1,5 +1,5 @@
 //! The hidden commands through which an operator's folder changes a host's trust: `server catalog`
-//! (F3, F9) and `server trust-admin-key` (F8). Their authority is root on the host.
+//! (F3, F9, F14) and `server trust-admin-key` (F8). Their authority is root on the host.
 
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -9,10 +9,11 @@ use clap::Args;
 use cluster_folder::Folder;
 use cluster_folder::catalog::acceptor;
 use cluster_folder::files::MAX_FILE_BYTES;
+use cluster_folder::open_items::host::Difference;
 use shared_registers::crypto::PublicKey;
 use zeroize::Zeroizing;
 
-use crate::units;
+use crate::{output, units};
 
 /// `difato server catalog`.
 #[derive(Args)]
@@ -26,7 +27,7 @@ pub struct CatalogArgs {
     /// Store the signed catalog on stdin.
     #[arg(long, conflicts_with = "promise")]
     accept: bool,
-    /// Open and close the items that stdin names.
+    /// Open and close the items that stdin names, or exchange its notes on space keys.
     #[arg(long, conflicts_with_all = ["promise", "accept"])]
     items: bool,
 }
@@ -51,7 +52,14 @@ pub(super) fn run(args: &CatalogArgs) -> Result<()> {
     io::stdin().take(MAX_FILE_BYTES).read_to_end(&mut bytes).context("cannot read stdin")?;
     let folder = Folder::lock_as_owner(&args.dir)?;
     if args.items {
-        folder.accept_open_items(&serde_json::from_slice(&bytes).context("cannot read stdin")?)?;
+        let difference: Difference = serde_json::from_slice(&bytes).context("cannot read stdin")?;
+        if let Some(hand_outs) = &difference.hand_outs {
+            let all = folder.accept_hand_outs(hand_outs)?;
+            // A reader that stalls must not hold the lock either.
+            drop(folder);
+            return output::print(&serde_json::to_string(&all)?);
+        }
+        folder.accept_open_items(&difference)?;
     } else {
         folder.accept_catalog(&bytes)?;
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::open_items::{Item, Kind, exposed, key_tag, may_have_key};
+use cluster_folder::space_keys::holders::Holders;
 use coordination::KeyId;
 use coordination_client::key_file::{self, KeyFile};
 
@@ -43,9 +44,11 @@ fn exposed_keys(view: &View) -> Vec<Warning> {
     }
     let first = ClusterText::load(paths).and_then(|text| text.first_settings()).ok().flatten();
     let first_keys = first.and_then(|settings| settings.keys);
+    let holders = Holders::load(paths);
     let lacking = LaterKeys::find(&view.folder, view.reports).lacking;
     let warning = |(space, id): (&String, &KeyId)| {
-        let is_first = first_keys.is_some_and(|keys| keys.contains(id));
+        let is_first = first_keys.is_some_and(|keys| keys.contains(id))
+            && !holders.knows_all_holders(space, *id);
         let noted = causes.get(&key_tag(*id)).copied();
         let cause = noted.or_else(|| is_first.then(|| first_withdrawn_client(view, space))?)?;
         let client = cause.client();

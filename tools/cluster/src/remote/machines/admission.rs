@@ -1,4 +1,4 @@
-//! Lets the front end of a listed machine use its space, which may be closed to others.
+//! Lets a front end use its space, which may be closed to others.
 
 use std::path::Path;
 
@@ -11,53 +11,49 @@ use coordination_client::{Coordination, Error, Refusal, Space};
 use crate::error::bad_input;
 use crate::{output, session};
 
-/// Fails if no front end may be admitted.
-pub(crate) fn check(dir: &Path, machine: &Machine) -> Result<()> {
-    with_space(dir, machine, async |space| options(space, dir).await.map(drop))
+/// The space of a machine's front end, if that is meant to serve.
+fn served_space(machine: &Machine) -> Option<&str> {
+    let serves = machine.front_end == Some(FrontEnd::Serving);
+    machine.front_end_spaces.first().filter(|_| serves).map(String::as_str)
 }
 
-/// Fails unless the cluster has the machine's space.
-pub(crate) fn check_exists(dir: &Path, machine: &Machine) -> Result<()> {
-    with_space(dir, machine, async |space| match options(space, dir).await? {
+/// Fails if no front end may be admitted.
+pub(crate) fn check(dir: &Path, machine: &Machine) -> Result<()> {
+    let Some(name) = served_space(machine) else { return Ok(()) };
+    with_space(dir, name, async |space| options(space, dir).await.map(drop))
+}
+
+/// Fails unless the cluster has this space, and a front end may be admitted to it.
+pub(crate) fn check_exists(dir: &Path, name: &str) -> Result<()> {
+    with_space(dir, name, async |space| match options(space, dir).await? {
         Some(_) => Ok(()),
         None => Err(bad_input(format!(
-            "there is no space {:?}; first make it with `difato space create`",
-            space.name()
+            "there is no space {name:?}; first make it with `difato space create`"
         ))),
     })
 }
 
-/// Gives the client its rights, unless the operator has chosen some for it.
+/// [`admit_front_end`] for a listed machine. It does nothing unless the machine is meant to serve.
 pub(crate) fn admit(dir: &Path, machine: &Machine) -> Result<()> {
-    let id = machine.client;
-    with_space(dir, machine, async |space| {
-        let Some(mut options) = options(space, dir).await? else { return Ok(()) };
-        let names_it = |right: &Who| matches!(right, Who::Only(ids) if ids.contains(&id));
-        if [&options.read, &options.add, &options.take].into_iter().any(names_it) {
+    served_space(machine).map_or(Ok(()), |name| admit_front_end(dir, machine.client, name))
+}
+
+/// Lets the client read, add and take in the space, unless the operator has chosen rights for it.
+pub fn admit_front_end(dir: &Path, client: u32, name: &str) -> Result<()> {
+    with_space(dir, name, async |space| {
+        let Some(options) = options(space, dir).await? else { return Ok(()) };
+        let rights = [&options.read, &options.add, &options.take];
+        let names_client = |right: &Who| matches!(right, Who::Only(ids) if ids.contains(&client));
+        if rights.into_iter().any(names_client) || rights == [&Who::All; 3] {
             return Ok(());
         }
-        let mut has_changed = false;
-        for right in [&mut options.read, &mut options.add, &mut options.take] {
-            if let Who::Only(ids) = right {
-                has_changed |= ids.insert(id);
-            }
-        }
-        if has_changed {
-            space.set_options(options).await?;
-            output::eprint(&format!("the space {} now admits client {id}", space.name()));
-        }
+        space.admit(client).await?;
+        output::eprint(&format!("the space {name} now admits client {client}"));
         Ok(())
     })
 }
 
-/// Does nothing unless the machine is meant to serve.
-fn with_space(
-    dir: &Path,
-    machine: &Machine,
-    work: impl AsyncFnOnce(&Space) -> Result<()>,
-) -> Result<()> {
-    let serves = machine.front_end == Some(FrontEnd::Serving);
-    let Some(name) = machine.front_end_spaces.first().filter(|_| serves) else { return Ok(()) };
+fn with_space(dir: &Path, name: &str, work: impl AsyncFnOnce(&Space) -> Result<()>) -> Result<()> {
     session::runtime()?.block_on(async {
         let service = Coordination::connect(dir, Some(0))?;
         let result = work(&service.space_unchecked(name)).await;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use cluster_folder::machines::Machines;
-use coordination_client::admin::{SpaceOptions, Who};
+use coordination_client::admin::{RightChange, SpaceChange, Who};
 use coordination_client::{Coordination, Error, Refusal, Space};
 use serde_json::Value;
 use shared_registers::cluster::Paths;
@@ -71,8 +71,12 @@ async fn close(space: &Space, returned_id: u64) -> Result<()> {
     if info.id > returned_id || [&info.options.add, &info.options.take] == [&Who::NOBODY; 2] {
         return Ok(());
     }
-    let (read, add, take, administer) = (Who::only([0]), Who::NOBODY, Who::NOBODY, Who::NOBODY);
-    space.set_options(SpaceOptions { read, add, take, administer, ..info.options }).await?;
+    let mut change = SpaceChange::default();
+    change.read = RightChange::Set(Who::only([0]));
+    for right in [&mut change.add, &mut change.take, &mut change.administer] {
+        *right = RightChange::Set(Who::NOBODY);
+    }
+    space.change(change).await?;
     output::eprint(&format!(
         "the space {} stays closed, because `difato etcd hand-back` has given its data to etcd",
         space.name()

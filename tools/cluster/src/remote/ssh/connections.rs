@@ -80,7 +80,15 @@ impl Drop for NoPrompts {
 
 /// What a step that has asked for `wanted` gets now.
 fn in_force(wanted: Prompts) -> Prompts {
-    if NEVER_PROMPTS.load(Ordering::Relaxed) { Prompts::Refused } else { wanted }
+    if never_prompts() { Prompts::Refused } else { wanted }
+}
+
+/// A command that must not wait for a person sets this variable to 1 for its children.
+const PARENT_NEVER_PROMPTS: &str = "DIFATO_PARENT_NEVER_PROMPTS";
+
+fn never_prompts() -> bool {
+    NEVER_PROMPTS.load(Ordering::Relaxed)
+        || environment::value(PARENT_NEVER_PROMPTS).is_some_and(|value| value == "1")
 }
 
 /// Logs in unless the connection is open. Returns the arguments of ssh for a session on it.
@@ -118,7 +126,7 @@ pub fn is_prompting() -> bool {
 }
 
 /// The environment with which a child `difato` uses the connections of this process.
-pub(crate) fn connections_for_child() -> [(&'static str, String); 1] {
+pub(crate) fn connections_for_child() -> [(&'static str, String); 2] {
     let connections: Vec<Arc<Connection>> = locked(&CONNECTIONS).values().cloned().collect();
     let mut sockets = parents_sockets();
     for connection in connections.iter().filter(|it| it.destination.options.is_empty()) {
@@ -129,7 +137,11 @@ pub(crate) fn connections_for_child() -> [(&'static str, String); 1] {
             sockets.insert(connection.destination.machine.clone(), master.socket.clone());
         }
     }
-    [(PARENTS_SOCKETS, serde_json::json!(sockets).to_string())]
+    let never_prompts = if never_prompts() { "1" } else { "" };
+    [
+        (PARENTS_SOCKETS, serde_json::json!(sockets).to_string()),
+        (PARENT_NEVER_PROMPTS, never_prompts.to_owned()),
+    ]
 }
 
 fn parents_sockets() -> BTreeMap<String, String> {
