@@ -29,7 +29,7 @@ fn the_group_that_could_read_a_key_can_read_the_rotated_key_and_the_former_one()
     let said = with_client(
         "chgrp 54321 app/keys/client-1.key || true; chmod 0640 app/keys/client-1.key
          stat -c '%g %a' app/keys/client-1.key
-         $difato client rotate --dir c 1 >&2; install
+         $difato client rotate --dir c 1 --keep-space-keys >&2; install
          cmp {c,app}/keys/client-1.key; stat -c '%g %a' app/keys/client-1{,.former}.key",
     );
     let lines = Vec::from_iter(said.lines());
@@ -41,7 +41,7 @@ fn a_key_that_is_a_link_stays_one_and_its_target_gets_the_new_key() {
     let said = with_client(
         "for d in c app; do mv $d/keys/client-1.key $d.key; ln -s ../../$d.key $d/keys/client-1.key
          done
-         cp c.key old; $difato client rotate --dir c 1 >&2; install
+         cp c.key old; $difato client rotate --dir c 1 --keep-space-keys >&2; install
          stat -c %F {c,app}/keys/client-1.key; cmp c.key app.key; cmp -s old c.key || echo new",
     );
     assert_eq!(said, "symbolic link\nsymbolic link\nnew\n");

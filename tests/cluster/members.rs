@@ -165,11 +165,12 @@ fn hosts_with_their_own_folders_learn_one_by_one_and_guests_read_no_list() {
     assert_eq!(Caller::new(&folder, 0).invoke("rotated").order.0, 2);
     assert!(all(&|status| status.term.0 == 0 && counter(status, "client_list") == 3));
 
-    change(&hosts[0], "revoke 2");
+    // A host's folder cannot ask the other hosts here.
+    fails(run(&hosts[0], "client revoke 2"), "not yet in force");
     machine(&folder, "h1", &["keys/client-0.key"]);
     until("the notice arrives", || change(&hosts[1], "list")["hosts"][0]["version"] == 4);
     fails(run(&hosts[1], "client add"), "host 0 has version 4");
-    change(&hosts[1], "revoke 2");
+    fails(run(&hosts[1], "client revoke 2"), "not yet in force");
     assert_eq!(list_of(&hosts[0]), list_of(&hosts[1]));
 }
 

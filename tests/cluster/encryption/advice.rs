@@ -55,20 +55,6 @@ fn a_restore_names_the_file_that_has_the_admin_key() {
 }
 
 #[test]
-fn a_revocation_names_the_steps_to_a_new_key() {
-    let cluster = builder().start();
-    let operator = User::of(&cluster);
-    let old = operator.key_id("default");
-    let said = operator.script("difato client revoke 3").stderr;
-    let mut steps = said.split('`').filter(|it| it.starts_with("difato space encrypt"));
-    for keeps_key in [true, false] {
-        let step = steps.next().expect(&said).replace("NAME", "default");
-        operator.script(&format!("unset DIFATO_DIR; {step}")).done();
-        assert_eq!(operator.key_id("default") == old, keeps_key);
-    }
-}
-
-#[test]
 fn servers_that_never_ran_in_a_folder_lack_no_tags() {
     let scratch = tempfile::tempdir().unwrap();
     let operator = User { dir: scratch.path().join("c") };

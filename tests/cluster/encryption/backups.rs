@@ -86,7 +86,7 @@ fn a_restore_with_the_saved_keys_needs_nothing_else_and_names_the_way_to_an_earl
     user.ok(&format!("put k {PASSWORD}"));
     user.script(
         "difato backup monday; difato space encrypt default --client 0
-         difato client revoke 2; difato cluster save-keys cluster.keys",
+         difato client revoke 2 --keep-space-keys; difato cluster save-keys cluster.keys",
     )
     .done();
     cluster.kill_all();

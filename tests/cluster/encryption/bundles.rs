@@ -63,7 +63,7 @@ fn no_server_gets_a_key_of_a_space() {
     let folder = builder().init();
     let operator = User { dir: folder.dir.clone() };
     operator
-        .script("difato server export --id 1 >server; difato client export --id 1 >client")
+        .script("difato server export --id 1 >server; difato client export --id 0 >client")
         .done();
     let (server, client) = (folder.beside().join("server"), folder.beside().join("client"));
     for key in ["default", "etcd"].map(|space| operator.key_text(space)) {

@@ -187,13 +187,13 @@ fn the_space_gets_the_prepared_key_unless_a_revoked_client_may_have_it() {
     assert_eq!(user.json(ENCRYPT)["key_id"], first);
 
     prepare();
-    user.ok("client revoke 6");
+    user.ok("client revoke 6 --keep-space-keys");
     user.ok(ENCRYPT);
     assert_eq!(user.key_id("s").counter, 3);
 
     // The command was killed just after the switch.
     convert(&user, &next_key(&user, 4)).unwrap();
-    user.ok("client revoke 7");
+    user.ok("client revoke 7 --keep-space-keys");
     user.ok(ENCRYPT);
     assert_eq!(user.key_id("s").counter, 5);
     assert_eq!(entries(&user).unwrap().len(), 1);

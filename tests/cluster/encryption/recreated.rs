@@ -78,7 +78,7 @@ fn s4_a_client_that_creates_a_space_again_locks_nobody_out_and_revives_no_key_un
 
     // A revoked client has the key of the deleted space.
     app.ok("space delete jobs --yes");
-    user.ok("client revoke 4");
+    user.ok("client revoke 4 --keep-space-keys");
     app.ok("space create jobs --users all --administer 0,3");
     mend("the key of the space \"jobs\" may be known to the revoked client 4");
 

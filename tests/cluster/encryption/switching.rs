@@ -322,7 +322,7 @@ fn s14_the_next_key_reaches_no_revoked_client() {
 
     for change in ["rotate", "revoke"] {
         operator.ok(PREPARE);
-        let said = operator.command(&format!("client {change} 4")).run();
+        let said = operator.command(&format!("client {change} 4 --keep-space-keys")).run();
         assert!(said.stderr.contains("difato space encrypt s --prepare"), "{said}");
         assert!(next_key(&operator).is_none());
     }

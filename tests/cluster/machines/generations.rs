@@ -21,6 +21,7 @@ mod replace_keys;
 mod revived_keys;
 mod serving;
 mod small_machines;
+mod space_keys;
 mod steps;
 mod stored_backups;
 mod team;

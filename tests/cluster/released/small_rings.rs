@@ -233,7 +233,7 @@ fn a_revocation_that_has_not_reached_the_hosts_is_in_force_in_the_new_cluster() 
     let folder = Builder::new(DIFATO).application("coordination").init();
     interrupt(up(&folder));
     let commands = "operator op; operator stolen; host 0 h0; host 1 h1; host 2 h2; rm -r c
-        difato client revoke --dir op --force 2
+        difato client revoke --dir op --force 2 || [ $? = 1 ]
         difato migrate --dir op --into c h0 h1 h2; cp c/cluster.toml stolen";
     run(&folder, commands).done();
     let revoked = client::ClientConfig::load(&folder.beside().join("stolen"), 2).unwrap();

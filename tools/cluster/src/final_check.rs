@@ -181,7 +181,7 @@ impl FinalCheck {
                 ..Findings::default()
             },
         };
-        findings.checked.append(&mut self.findings.checked);
+        findings.checked.splice(..0, self.findings.checked.drain(..));
         findings.open.append(&mut self.findings.open);
         findings.has_failed |= self.findings.has_failed;
         findings.print();

@@ -5,7 +5,8 @@ use super::Fleet;
 const SAVE: &str = "difato cluster save-keys --dir c cluster.keys";
 
 impl Fleet {
-    /// An encrypted cluster whose saved keys list the machine `a` as client 4.
+    /// An encrypted cluster whose saved keys list the machine `a` as client 4. All clients may use
+    /// both first spaces.
     pub(super) fn with_machine() -> Fleet {
         let fleet = Fleet::new();
         // These machines have no user for a front end, so this answers in its place.
@@ -13,6 +14,7 @@ impl Fleet {
         fleet.init("--machines $M0,$M1,$M2");
         fleet.ends_with("difato client setup --dir c a", 2, "not set up yet");
         fleet.change("");
+        fleet.run("difato space change etcd --dir c --client 0 --users all");
         fleet.run(&format!("difato client setup --dir c a; {SAVE}; ssh a difato put k v"));
         fleet
     }
@@ -82,7 +84,7 @@ fn only_a_machine_of_the_space_holds_its_new_key_back() {
 #[test]
 fn a_rotated_key_reaches_its_machine_only_after_the_servers() {
     let fleet = Fleet::with_machine();
-    fleet.ends_with("difato client rotate --dir c 4", 0, "after the servers");
+    fleet.ends_with("difato client rotate --dir c 4", 1, "after the servers");
     fleet.run("ssh a difato put k w; difato client apply --dir c --ssh; ssh a difato put k x");
     fleet.run("cmp {c,a.home/.config/difato}/keys/client-4.key");
 }
@@ -93,7 +95,7 @@ fn g9_machines_follow_a_restore_from_saved_keys_that_a_new_machine_has_outdated(
     let fleet = Fleet::with_machine();
     fleet.run(
         "difato client setup --dir c b; difato client setup --dir c d
-         difato client rotate --dir c --ssh 4; back-up bare",
+         difato client rotate --dir c --ssh 4 --keep-space-keys; back-up bare",
     );
     fleet.stop("$M0 $M1 $M2");
     fleet.run("rm -r c $M0 $M1 $M2");

@@ -91,7 +91,8 @@ fn f9_a_folder_that_is_ahead_names_each_change_and_each_host_that_lacks_it() {
     let fleet = Fleet::with_two_folders();
     fleet.has_no_difference("c");
     fleet.run(
-        "difato client revoke --dir c --force 4; difato client rotate --dir c --force 1
+        "difato client revoke --dir c --force 4 --keep-space-keys || [ $? = 1 ]
+         difato client rotate --dir c --force 1 --keep-space-keys
          difato client add --dir c --force",
     );
     fleet.works("a");
@@ -126,7 +127,7 @@ fn f9_a_folder_that_is_ahead_names_each_change_and_each_host_that_lacks_it() {
 #[test]
 fn f9_a_revocation_that_a_silent_server_has_not_confirmed_is_shown() {
     let fleet = Fleet::with_two_folders();
-    fleet.run("difato client revoke --dir c --ssh 5");
+    fleet.run("difato client revoke --dir c --ssh 5 --keep-space-keys");
     fleet.stop("$M2");
     // The server has confirmed this revocation, and a new folder knows nothing against it.
     fleet.run(&format!("{SAVE}; difato cluster restore-keys --dir new cluster.keys"));
@@ -134,7 +135,11 @@ fn f9_a_revocation_that_a_silent_server_has_not_confirmed_is_shown() {
         let said = fleet.try_run(&format!("difato status --dir {dir}"));
         assert!(said.stdout.contains("server 2") && !said.stdout.contains("revocation"), "{said}");
     }
-    fleet.ends_with("touch $M2.down; difato client revoke --dir c --ssh 4", 1, "not yet in force");
+    fleet.ends_with(
+        "touch $M2.down; difato client revoke --dir c --ssh 4 --keep-space-keys",
+        1,
+        "not yet in force",
+    );
     let said = fleet.try_run("difato status --dir c").stdout;
     let warning = "the revocation of client 4 is not confirmed by server 2";
     let (_, advice) = said.split_once(warning).expect(&said);
@@ -149,7 +154,7 @@ fn f9_dead_machines_do_not_crowd_an_exposed_key_out_of_the_hosts_items() {
     let paths = Paths::new(fleet.site.file("c"));
     fleet.run("touch b.down");
     for _ in 0..3 {
-        fleet.try_run("difato client rotate --dir c --ssh 4");
+        fleet.try_run("difato client rotate --dir c --ssh 4 --keep-space-keys");
         fleet.try_run("difato space encrypt default --dir c --client 0 --force");
     }
     let mut items = OpenItems::load(&paths);
@@ -163,7 +168,7 @@ fn f9_dead_machines_do_not_crowd_an_exposed_key_out_of_the_hosts_items() {
     std::fs::write(paths.dir().join("open-items.json"), json).unwrap();
     fleet.run(&format!("{SAVE}; {FETCH}"));
     assert!(OpenItems::load(&paths).on_hosts.len() > 90);
-    fleet.run("difato client revoke --dir c --ssh 4");
+    fleet.run("difato client revoke --dir c --ssh 4 --keep-space-keys");
     fleet.warns("d", &format!("{DEFAULT_IS_KNOWN} the revoked client 4"));
 }
 
@@ -197,7 +202,10 @@ fn f12_the_advice_for_a_setting_fits_the_file_and_cautions_against_a_weaker_valu
 #[test]
 fn f9_a_rotation_of_client_0_that_hosts_lack_is_not_taken_for_an_outdated_folder() {
     let fleet = Fleet::with_two_folders();
-    fleet.run("difato client revoke --dir c --force 4; difato client rotate --dir c --force 0");
+    fleet.run(
+        "difato client revoke --dir c --force 4 --keep-space-keys || [ $? = 1 ]
+         difato client rotate --dir c --force 0 --keep-space-keys",
+    );
     let said = fleet.try_run("difato status --dir c");
     assert!(said.stdout.contains("the revocation of client 4 is not in force"), "{said}");
     let verdict = said.stdout.lines().last().unwrap();
@@ -213,7 +221,8 @@ fn f9_a_rotation_of_client_0_that_hosts_lack_is_not_taken_for_an_outdated_folder
 fn f9_changes_that_have_lost_against_a_colleagues_stay_in_sight() {
     let fleet = Fleet::with_two_folders();
     fleet.run(
-        "difato client revoke --dir c --force 4; difato client rotate --dir c --force 5
+        "difato client revoke --dir c --force 4 --keep-space-keys || [ $? = 1 ]
+         difato client rotate --dir c --force 5 --keep-space-keys
          difato client add --dir d --ssh",
     );
     fleet.ends_with("difato client apply --dir c --ssh", 1, "its own changes are undone");
@@ -238,7 +247,7 @@ fn f9_a_space_key_that_a_withdrawn_client_had_is_shown_to_all_until_it_is_replac
          difato space encrypt default --dir c --client 0; {SAVE}; {FETCH}"
     ));
     fleet.has_no_difference("d");
-    fleet.run("difato client revoke --dir c --ssh 6");
+    fleet.run("difato client revoke --dir c --ssh 6 --keep-space-keys");
     fleet.works("b");
     let known = format!("{DEFAULT_IS_KNOWN} the revoked client 6");
     fleet.warns("c", &known);
@@ -249,7 +258,7 @@ fn f9_a_space_key_that_a_withdrawn_client_had_is_shown_to_all_until_it_is_replac
 
     // The saved keys have the record too, for hosts that have lost theirs.
     fleet.run(&format!(
-        "difato client rotate --dir d --ssh 4; difato cluster save-keys --dir d cluster.keys
+        "difato client rotate --dir d --ssh 4 --keep-space-keys; difato cluster save-keys --dir d cluster.keys
          for m in $M0 $M1 $M2; do
              rm $m/catalog.items
              echo '{{\"opened\":[],\"closed\":[]}}' | difato server catalog --dir $m --items
@@ -273,7 +282,8 @@ fn f9_a_space_key_that_a_withdrawn_client_had_is_shown_to_all_until_it_is_replac
 
     // Older saved keys take no record away.
     fleet.run(&format!(
-        "{HOSTS_DOWN}; difato client revoke --dir new --force 1; rm new/open-items.json
+        "{HOSTS_DOWN}; difato client revoke --dir new --force 1 --keep-space-keys || [ $? = 1 ]
+         rm new/open-items.json
          difato cluster restore-keys --dir new cluster.keys"
     ));
     fleet.warns("new", &format!("{ETCD_IS_KNOWN} the revoked client 1"));
@@ -284,7 +294,7 @@ fn f9_no_item_of_a_revoked_machine_reaches_the_hosts_late() {
     let fleet = Fleet::with_two_folders();
     fleet.run(&format!("cp -a d behind; {HOSTS_DOWN}; touch a.down b.down"));
     fleet.try_run("difato client add --dir c --force");
-    fleet.run(&format!("{ALL_UP}; difato client revoke --dir d --ssh 5"));
+    fleet.run(&format!("{ALL_UP}; difato client revoke --dir d --ssh 5 --keep-space-keys"));
     fleet.ends_with("difato client apply --dir c --ssh", 1, "another folder");
     fleet.run("difato client apply --dir c --ssh");
     fleet.is_over("behind", "b (client 5) may lack");
@@ -293,7 +303,11 @@ fn f9_no_item_of_a_revoked_machine_reaches_the_hosts_late() {
 #[test]
 fn f9_a_lost_entry_hides_no_machine_that_has_missed_a_key() {
     let fleet = Fleet::with_two_folders();
-    fleet.ends_with("touch a.down b.down; difato client rotate --dir c --ssh 4", 1, "has missed a");
+    fleet.ends_with(
+        "touch a.down b.down; difato client rotate --dir c --ssh 4 --keep-space-keys",
+        1,
+        "has missed a",
+    );
     fleet.run(ALL_UP);
     for loss in [": >c/machines.toml", "rm c/machines.toml"] {
         fleet.run(loss);
@@ -307,7 +321,11 @@ fn f9_a_lost_entry_hides_no_machine_that_has_missed_a_key() {
 #[test]
 fn f9_a_machine_that_has_missed_a_key_is_shown_to_all_until_any_folder_updates_it() {
     let fleet = Fleet::with_two_folders();
-    fleet.ends_with("touch a.down b.down; difato client rotate --dir c --ssh 4", 1, "has missed a");
+    fleet.ends_with(
+        "touch a.down b.down; difato client rotate --dir c --ssh 4 --keep-space-keys",
+        1,
+        "has missed a",
+    );
     let encrypt = "difato space encrypt default --dir c --client 0 --force";
     fleet.ends_with(encrypt, 1, "the space has switched");
     fleet.run(ALL_UP);
@@ -450,7 +468,7 @@ fn f9_a_colleague_sees_and_finishes_a_replacement_of_all_keys() {
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn f9_a_colleague_learns_of_a_restore_with_outdated_keys_from_the_hosts() {
     let fleet = Fleet::with_two_folders();
-    fleet.run("difato client rotate --dir c --ssh 1; back-up backup");
+    fleet.run("difato client rotate --dir c --ssh 1 --keep-space-keys; back-up backup");
     fleet.stop("$M0 $M1 $M2");
     fleet.run("rm -r c $M0 $M1 $M2; cp cluster.keys old.keys");
     fleet.change("--keys cluster.keys --backup backup --older-clients --confirm-restore");

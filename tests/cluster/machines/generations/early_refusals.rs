@@ -85,8 +85,14 @@ fn f6_a_bad_entry_that_is_in_the_catalog_can_be_removed() {
 
     // A folder that has never had the entry drops it too, and it blocks no revocation.
     fleet.put_ghost_into_catalog();
-    fleet.ends_with("difato client revoke --dir d --ssh 4", 0, "is in force on all 3 hosts");
-    fleet.run("difato client setup --dir d e; difato client revoke --dir c --ssh 3");
+    fleet.ends_with(
+        "difato client revoke --dir d --ssh 4 --keep-space-keys",
+        0,
+        "is in force on all 3 hosts",
+    );
+    fleet.run(
+        "difato client setup --dir d e; difato client revoke --dir c --ssh 3 --keep-space-keys",
+    );
     fleet.run(&format!("test ! -e ghost.home; {NO_GHOST}"));
     fleet.works("e");
 }
@@ -101,7 +107,7 @@ fn f11_an_unreadable_list_of_machines_blocks_all_but_a_revocation() {
     assert!(fleet.try_run("difato client list --dir c").stdout.contains("4       active"));
     for words in ["4", "3 --ssh"] {
         let revoke = format!("difato client revoke --dir c {words}");
-        let said = fleet.ends_with(&revoke, 0, "is in force on all 3 hosts");
+        let said = fleet.ends_with(&revoke, 1, "is in force on all 3 hosts");
         assert!(said.contains("still open: no client machine has this change"), "{said}");
     }
     // This command has no files for the machines, so none of them lacks anything.

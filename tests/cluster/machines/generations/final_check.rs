@@ -87,7 +87,7 @@ fn f11_a_revocation_reaches_the_hosts_without_the_flag_and_without_prompts() {
     assert!(!calls.lines().any(|call| call.starts_with("a ")), "{calls}");
     fleet.ends_with("ssh a difato get k", 2, "revoked");
     // The colleague's folder learns of it from the catalog.
-    fleet.ends_with("difato client update --dir d", 0, "has caught up with version 3");
+    fleet.ends_with("difato client update --dir d", 2, "has caught up with version 3");
 
     // These commands need no ssh, so they say what they have left out.
     let said =
@@ -106,13 +106,13 @@ fn f11_a_revocation_that_misses_a_host_says_so_first_until_that_ends() {
     let first_line =
         "difato: not yet in force: the revocation of client 4 is not confirmed by server";
     let revoked = fleet.try_run("touch $M0.down $M1.down $M2.down; difato client revoke --dir c 4");
-    assert!(revoked.code == Some(0) && revoked.stderr.starts_with(first_line), "{revoked}");
+    assert!(revoked.code == Some(1) && revoked.stderr.starts_with(first_line), "{revoked}");
     assert!(revoked.stdout.starts_with("4       revoked"), "{revoked}");
     fleet.run("rm $M0.down $M1.down $M2.down; ssh a difato put k v");
 
-    for (flag, code) in [("", 0), ("--ssh", 1)] {
+    for flag in ["", "--ssh"] {
         let said = fleet.try_run(&format!("touch $M2.down; difato client revoke --dir c 4 {flag}"));
-        assert_eq!(said.code, Some(code), "{said}");
+        assert_eq!(said.code, Some(1), "{said}");
         assert!(said.stderr.starts_with(&format!("{first_line} 2 ")), "{said}");
     }
     let listed = list("");
@@ -141,7 +141,7 @@ fn f11_a_trial_cluster_gets_no_ssh() {
     assert!(said.code == Some(0) && !said.stderr.contains("not yet in force"), "{said}");
     // Nor does it from a copy of its folder, which cannot tell what the hosts have.
     let said = site.run("cp -a c d; rm -r d/registers; difato client revoke --dir d 2");
-    assert!(said.code == Some(0) && said.stderr.starts_with("difato: not yet in force"), "{said}");
+    assert!(said.code == Some(1) && said.stderr.starts_with("difato: not yet in force"), "{said}");
     assert_eq!(site.read("ssh.log"), "");
 }
 
@@ -172,7 +172,7 @@ fn f10_a_machine_that_cannot_read_with_the_new_keys_fails_the_command() {
     for (command, unreadable) in [
         ("space encrypt etcd --client 0", "the space etcd"),
         ("space create vault --users all --client 0", "the space vault"),
-        ("client rotate --ssh 4", "the spaces default, etcd, vault"),
+        ("client rotate --ssh 4 --keep-space-keys", "the spaces default, etcd, vault"),
     ] {
         fleet.site.hook(A_DROPS_BUNDLES);
         let open = format!("still open: the login on a cannot read {unreadable} (");
@@ -191,7 +191,7 @@ fn f10_a_front_end_is_tried_and_so_is_a_login_that_the_list_has_lost() {
     fleet.site.stand_in_for_front_ends();
     let works = "checked: the front end on a can read the space etcd\n";
     fleet.ends_with("echo active >unit-state; difato client setup --dir c a --etcd", 0, works);
-    let rotate = "difato client rotate --dir c --ssh 4";
+    let rotate = "difato client rotate --dir c --ssh 4 --keep-space-keys";
     fleet.ends_with(&format!("touch breaks; {rotate}"), 1, "the front end on a keeps failing");
 
     fleet.run("rm breaks; echo active >unit-state; sed -i /^user/d c/machines.toml");
@@ -220,7 +220,7 @@ fn f10_a_front_end_that_has_missed_its_restart_is_named_and_restarted() {
     fleet.site.hook(&format!(
         "{MOVES_FRONT_END}\ncase $command in *if-running*) kill -9 $PPID; exit ;; esac"
     ));
-    let rotate = "difato client rotate --dir c --ssh 4";
+    let rotate = "difato client rotate --dir c --ssh 4 --keep-space-keys";
     assert_eq!(fleet.try_run(&format!("{AWAIT_NEXT_SECOND}; exec {rotate}")).code, None);
     fleet.site.hook(MOVES_FRONT_END);
     assert!(!fleet.ends_with(look, 0, open).contains(works));
@@ -266,7 +266,7 @@ fn f10_changes_of_all_keys_and_restores_end_by_trying_the_machines() {
 #[test]
 fn f10_no_check_contacts_a_machine_that_another_folder_has_revoked() {
     let fleet = Fleet::with_two_folders();
-    fleet.run("cp -a c e; cp -a c f; difato client revoke --dir d --ssh 4");
+    fleet.run("cp -a c e; cp -a c f; difato client revoke --dir d --ssh 4 --keep-space-keys");
     fleet.site.log_ssh();
     let has_called_a = || fleet.site.read("ssh.log").lines().any(|call| call.starts_with("a "));
     let change = "difato space change default --client 0 --read all";
@@ -311,7 +311,8 @@ fn f10_a_stopped_cluster_leaves_only_the_keys_to_compare() {
     fleet.stop("$M0 $M1 $M2");
     let rotate = "difato client rotate --dir c --ssh 4";
     let said =
-        fleet.ends_with(rotate, 0, "checked: the login on a has the present key of client 4");
+        fleet.ends_with(rotate, 1, "checked: the login on a has the present key of client 4");
+    assert_has(&said, "may still open new values of the spaces default, etcd");
     assert_has(&said, "not checked: what the client machines can read, because too few servers");
     assert_has(&said, "is stored for the next start of all 3 hosts");
     fleet.site.hook(A_DROPS_BUNDLES);

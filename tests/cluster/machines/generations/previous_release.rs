@@ -21,6 +21,9 @@ fn f10_older_hosts_and_machines_are_checked_and_get_new_keys() {
         let said = fleet.ends_with(&format!("{DIFATO} {command} --dir c"), 0, "on all 3 hosts");
         assert!(said.ends_with("the login on b can read the spaces default, etcd\n"), "{said}");
     };
+    // That release noted no exports, and its hosts keep no notes.
+    fleet.ends_with(&format!("{DIFATO} client revoke 4 --dir c"), 1, "exported clients 0-3");
+    fleet.run(&format!("{DIFATO} client not-exported 0-3 --dir c"));
     is_tried("client revoke 4");
     fleet.ends_with("ssh a difato get k", 2, "revoked");
 

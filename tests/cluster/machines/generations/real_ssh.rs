@@ -14,7 +14,7 @@ use testing::processes::until;
 use super::Fleet;
 
 const PORT: u16 = 2222;
-const REVOKE: &str = "difato client revoke --dir c --ssh 4";
+const REVOKE: &str = "difato client revoke --dir c --ssh 4 --keep-space-keys";
 const REPLACE: &str = "difato cluster replace-keys --dir c --keys cluster.keys --yes";
 
 /// The client machines `a` and `b` have the spare addresses. The jump host `gate` is another sshd,

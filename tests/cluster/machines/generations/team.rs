@@ -42,11 +42,11 @@ impl Fleet {
 #[test]
 fn f1_a_higher_version_from_another_folder_revives_no_client() {
     let fleet = Fleet::with_two_folders();
-    fleet.run("difato client revoke --dir c --ssh 4");
+    fleet.run("difato client revoke --dir c --ssh 4 --keep-space-keys");
     // Release 0.5.0 compared nothing.
     fleet.run(
         "for i in 1 2; do difato client add --dir d --force; done
-         difato client rotate --dir d --force 0 5; cp -a d fork",
+         difato client rotate --dir d --force 0 5 --keep-space-keys; cp -a d fork",
     );
     let change = "difato cluster change --dir d --keys cluster.keys --yes";
     let said = fleet.ends_with(change, 1, "another folder has changed the clients first");
@@ -58,14 +58,14 @@ fn f1_a_higher_version_from_another_folder_revives_no_client() {
     fleet.ends_with("difato client add --dir c --ssh", 0, "caught up with a change of the servers");
 
     // The guests do not know this copy's key of client 0, so only the hosts could tell.
-    let export = "difato client export --dir fork --id 5 >bundle";
+    let export = "difato client export --dir fork --id 5 --spaces default >bundle";
     fleet.ends_with(&format!("{ALL_LOSE_SSH}; {export}"), 0, "was not compared with the cluster");
 }
 
 #[test]
 fn f1_neither_a_host_nor_a_machine_takes_a_rival_list() {
     let fleet = Fleet::with_two_folders();
-    fleet.run("difato client revoke --dir c --ssh 4");
+    fleet.run("difato client revoke --dir c --ssh 4 --keep-space-keys");
     fleet.run("for i in 1 2; do difato client add --dir d --force; done");
     // Without this key, a folder compares nothing.
     fleet.ends_with(
@@ -87,8 +87,10 @@ fn f1_neither_a_host_nor_a_machine_takes_a_rival_list() {
 #[test]
 fn f9_a_machine_that_has_missed_a_new_client_or_a_revocation_is_named() {
     let fleet = Fleet::with_two_folders();
-    for change in ["add", "revoke 4"] {
-        fleet.run(&format!("touch b.down; difato client {change} --dir c --ssh; rm b.down"));
+    for (change, code) in [("add", 0), ("revoke 4", 1)] {
+        let missing_b = format!("touch b.down; difato client {change} --dir c --ssh");
+        fleet.ends_with(&missing_b, code, "has missed b");
+        fleet.run("rm b.down");
         fleet.mend("c", "b (client 5) may lack the new list of clients");
     }
 }
@@ -96,7 +98,9 @@ fn f9_a_machine_that_has_missed_a_new_client_or_a_revocation_is_named() {
 #[test]
 fn f2_a_new_space_key_follows_the_clusters_list_of_machines() {
     let fleet = Fleet::with_two_folders();
-    fleet.run("difato client revoke --dir c --ssh 4; difato client setup --dir c e");
+    fleet.run(
+        "difato client revoke --dir c --ssh 4 --keep-space-keys; difato client setup --dir c e",
+    );
     fleet.run("cp -a a.home stolen");
     let status = fleet.run("difato status --dir d");
     assert!(status.contains("this folder is behind the cluster"), "{status}");
@@ -137,7 +141,7 @@ fn f2_a_revocation_during_a_new_space_key_withdraws_that_key() {
     fleet.site.hook(
         r#"case $MACHINE:$command in b:*receive*) [ -e once ] || {
                touch once b.down
-               (unset MACHINE; difato client revoke --dir c --ssh 4 </dev/null >&2 || true)
+               (unset MACHINE; difato client revoke --dir c --ssh 4 --keep-space-keys </dev/null >&2 || true)
                rm b.down; }
            esac"#,
     );
@@ -154,11 +158,15 @@ fn f2_no_host_forges_a_machine_and_one_that_is_down_blocks_no_revocation() {
     fleet.run(
         r#"sed -i 's/"name":"a"/"name":"thief"/; s/"ballot":[0-9]*/"ballot":999/' $M0/catalog.json
            grep -q thief $M0/catalog.json; rm d/seen.json d/machines.toml
-           difato client rotate --dir d --ssh 4; test ! -e thief.home"#,
+           difato client rotate --dir d --ssh 4 --keep-space-keys; test ! -e thief.home"#,
     );
     fleet.works("a");
     fleet.stop("$M0");
-    fleet.ends_with("touch $M0.down; difato client revoke --dir c --ssh 4", 1, "not in effect on");
+    fleet.ends_with(
+        "touch $M0.down; difato client revoke --dir c --ssh 4 --keep-space-keys",
+        1,
+        "not in effect on",
+    );
     fleet.is_locked_out("a");
     fleet.run("difato cluster change --dir d --keys cluster.keys --yes --machines $M3,$M1,$M2");
     fleet.run("cmp {$M3,$M1}/catalog.json");
@@ -196,7 +204,11 @@ fn f3_of_two_commands_at_once_one_wins_and_the_other_is_told() {
 fn f3_hosts_that_cannot_write_block_no_revocation() {
     let fleet = Fleet::with_two_folders();
     fleet.site.hook("case $MACHINE:$command in *[01]:*--accept*) exit 1 ;; esac");
-    fleet.ends_with("difato client revoke --dir c --ssh 4", 0, "too few hosts can store");
+    fleet.ends_with(
+        "difato client revoke --dir c --ssh 4 --keep-space-keys",
+        0,
+        "too few hosts can store",
+    );
     fleet.is_locked_out("a");
 }
 
@@ -205,9 +217,12 @@ fn f4_a_folder_without_ssh_works_while_the_guests_agree_with_it() {
     let fleet = Fleet::with_two_folders();
     fleet.site.hook("echo $MACHINE >>ssh.log");
     let export = "difato client export --dir d --id 1 >bundle";
-    assert_eq!(fleet.ends_with(export, 0, ""), "");
+    assert_eq!(fleet.ends_with(&format!("{export} --spaces ''"), 0, ""), "");
     assert_eq!(fleet.site.read("ssh.log"), "");
-    fleet.run("difato client revoke --dir c --ssh 1");
+    // Only the note of an export with space keys needs the hosts.
+    fleet.ends_with(&format!("{ALL_LOSE_SSH}; {export}"), 0, "other folders do not know");
+    fleet.run("rm *.down");
+    fleet.run("difato client revoke --dir c --ssh 1 --keep-space-keys");
     let said = fleet.ends_with(&format!("{ALL_LOSE_SSH}; {export}"), 2, "cannot catch up");
     assert!(said.contains("difato client apply --dir d FILE"), "{said}");
 }
@@ -243,7 +258,7 @@ fn f6_a_setting_that_no_command_names_stays() {
     fleet.all_hosts_ship_with("three");
     fleet
         .run(r#"mv {a,e}.home; sed -i 's/"a"/"e"/' c/machines.toml; difato client update --dir c"#);
-    fleet.run("difato client rotate --dir d --ssh 4; test ! -e a.home");
+    fleet.run("difato client rotate --dir d --ssh 4 --keep-space-keys; test ! -e a.home");
     fleet.works("e");
 
     // Ann's command sleeps before it reaches the first host.
@@ -270,7 +285,9 @@ fn f6_a_lost_line_gives_a_machine_no_other_space_key() {
 fn f7_shared_saved_keys_lose_no_key() {
     let fleet = Fleet::with_two_folders();
     let bobs_save = "difato cluster save-keys --dir d cluster.keys";
-    fleet.run(&format!("difato client rotate --dir c --ssh 0; {SAVE}; cp cluster.keys before"));
+    fleet.run(&format!(
+        "difato client rotate --dir c --ssh 0 --keep-space-keys; {SAVE}; cp cluster.keys before"
+    ));
     fleet.run("for i in 1 2; do difato client add --dir d --force; done; cp -a d fork");
     fleet.ends_with(bobs_save, 1, "its own changes are undone");
     fleet.ends_with(bobs_save, 2, "client 0 has a newer key");
@@ -278,7 +295,7 @@ fn f7_shared_saved_keys_lose_no_key() {
 
     // Each has a key that the other lacks.
     fleet.run(&format!(
-        "{FETCH}; difato client rotate --dir d --ssh 4; difato client rotate --dir c --ssh 5
+        "{FETCH}; difato client rotate --dir d --ssh 4 --keep-space-keys; difato client rotate --dir c --ssh 5 --keep-space-keys
          {SAVE}; {bobs_save}; {SAVE}; difato cluster restore-keys --dir new cluster.keys
          for id in 0 4 5; do cmp {{c,new}}/keys/client-$id.key; done"
     ));
@@ -303,8 +320,8 @@ fn f7_shared_saved_keys_lose_no_key() {
 fn f7_the_last_key_of_a_revoked_client_stays_saved() {
     let fleet = Fleet::with_two_folders();
     fleet.run(&format!(
-        "difato client rotate --dir c --ssh 4; {SAVE}; cp c/keys/client-4.key last.key
-         difato client revoke --dir c --ssh 4; difato cluster save-keys --dir d cluster.keys
+        "difato client rotate --dir c --ssh 4 --keep-space-keys; {SAVE}; cp c/keys/client-4.key last.key
+         difato client revoke --dir c --ssh 4 --keep-space-keys; difato cluster save-keys --dir d cluster.keys
          tar -xOf cluster.keys keys/client-4.key | cmp - last.key"
     ));
 }
@@ -313,13 +330,13 @@ fn f7_the_last_key_of_a_revoked_client_stays_saved() {
 fn a_space_key_that_was_never_saved_locks_no_machine_out() {
     let fleet = Fleet::with_two_folders();
     fleet.run("difato space encrypt default --dir c --client 0; rm -r c");
-    let rotate = "difato client rotate --dir d --ssh 4-5";
+    let rotate = "difato client rotate --dir d --ssh 4-5 --keep-space-keys";
     for command in [rotate, "difato client setup --dir d e", "difato client update --dir d"] {
         fleet.ends_with(command, 2, "lacks the present key of the encrypted space default");
     }
     fleet.works("a");
     fleet.run(
-        "difato client revoke --dir d --ssh 3; grep -q 'revoked = .3' a.home/.config/*/cl*s.toml",
+        "difato client revoke --dir d --ssh 3 --keep-space-keys; grep -q 'revoked = .3' a.home/.config/*/cl*s.toml",
     );
     fleet.run("difato cluster restore-keys --dir d a.home/.config/difato/keys/spaces/default.key");
     fleet.run(rotate);

@@ -79,9 +79,11 @@ fn status_follows_an_interrupted_change_but_no_plan_that_is_unsigned_or_does_not
 #[test]
 fn a_servers_folder_shows_that_server() {
     let fleet = Fleet::running();
-    for change in
-        [":", "difato cluster change --dir c --yes", "difato client rotate 0 --dir c --ssh"]
-    {
+    for change in [
+        ":",
+        "difato cluster change --dir c --yes",
+        "difato client rotate 0 --dir c --ssh --keep-space-keys",
+    ] {
         fleet.run(change);
         super::super::until_repaired(|| {
             let said = fleet.try_run("difato status --dir $M1");

@@ -44,13 +44,12 @@ fn exposed_keys(view: &View) -> Vec<Warning> {
     }
     let first = ClusterText::load(paths).and_then(|text| text.first_settings()).ok().flatten();
     let first_keys = first.and_then(|settings| settings.keys);
-    let holders = Holders::load(paths);
     let lacking = LaterKeys::find(&view.folder, view.reports).lacking;
     let warning = |(space, id): (&String, &KeyId)| {
-        let is_first = first_keys.is_some_and(|keys| keys.contains(id))
-            && !holders.knows_all_holders(space, *id);
+        let is_first = first_keys.is_some_and(|keys| keys.contains(id));
         let noted = causes.get(&key_tag(*id)).copied();
-        let cause = noted.or_else(|| is_first.then(|| first_withdrawn_client(view, space))?)?;
+        let cause =
+            noted.or_else(|| is_first.then(|| first_withdrawn_client(view, space, *id))?)?;
         let client = cause.client();
         let holder = if cause.is(Kind::KeyOfRevoked) {
             format!("the revoked client {client}")
@@ -77,15 +76,18 @@ fn exposed_keys(view: &View) -> Vec<Warning> {
 
 /// Earlier releases noted nothing. But the key with which a cluster began is older than every
 /// revocation and rotation, so the list itself shows who may have that key.
-fn first_withdrawn_client(view: &View, space: &str) -> Option<Item> {
+fn first_withdrawn_client(view: &View, space: &str, key: KeyId) -> Option<Item> {
     let View { list, machines, folder, .. } = view;
+    let holders = Holders::load(&folder.paths);
     let cause = |id: &u32| {
         let is_rotated = *id < folder.cluster.clients || list.sealing_keys(*id).len() > 1;
         let kind = match list.roster.is_revoked(*id) {
             true => Kind::KeyOfRevoked,
             false => is_rotated.then_some(Kind::KeyOfRotated)?,
         };
-        let had_key = machines.of_client(*id).is_none_or(|machine| may_have_key(machine, space));
+        let is_allowed = machines.of_client(*id).is_none_or(|machine| may_have_key(machine, space));
+        let had_key = holders.was_given(*id, space, key)
+            || (is_allowed && !holders.knows_all_holders(space, key));
         had_key.then(|| Item::new(kind, *id, 0))
     };
     list.roster.members.keys().filter_map(cause).min()
