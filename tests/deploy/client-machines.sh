@@ -70,7 +70,7 @@ new_keys_reach_machines() {
 
     say "a rotation names the machine that it has missed"
     without_app expect_failure 'the new key has missed app' operator \
-        'difato client rotate --dir c --ssh 32-33'
+        'difato client rotate --dir c --ssh 32-33 --keep-space-keys'
     run_printed 'client update\|save-keys'
     front_ends_serve apple
     expect hello operator 'ssh app difato get greeting'
@@ -154,7 +154,7 @@ a_restore_needs_its_own_confirmation() {
     expect 'The restore has not reached app, 10.0.0.6' operator \
         'difato cluster change --dir c --keys cluster.keys --backup no-users.backup --yes'
     expect_failure 'has not followed the last restore' operator \
-        'difato client rotate --dir c --ssh 32'
+        'difato client rotate --dir c --ssh 32 --keep-space-keys'
     [[ $(front_end_pids; as_root app cat /var/lib/difato-etcd/cluster.toml) == "$before" ]]
 
     say "front ends that had users serve no keys from a backup without users"

@@ -34,18 +34,18 @@ replace_a_spaces_key() {
     local commands
     say "a space gets a new key"
     mapfile -t commands < <(commands_under 'Prepare the key for other clients')
-    expect 'prepared key 2-' operator "${commands[0]}"
+    expect 'prepared key 4-' operator "${commands[0]}"
     expect hello operator 'ssh app difato get greeting'
-    expect 'under key 2-' operator "$(printf '%s\n' "${commands[@]:1}")"
+    expect 'under key 4-' operator "$(printf '%s\n' "${commands[@]:1}")"
     expect hello operator 'ssh app difato get greeting'
 }
 
 play_brings_a_replaced_key() {
     say "a front end gets its space's new key, and no other"
-    expect 'under key 2-' operator 'difato space encrypt etcd --dir c --client 0'
+    expect 'under key 3-' operator 'difato space encrypt etcd --dir c --client 0'
     expect '' operator 'difato space create other --dir c --client 0 --users all'
     expect 'PLAY RECAP' play --limit app "-e '{difato_etcd_spaces: [etcd]}'"
-    expect 'id = "2-' as_root app cat $etcd_key
+    expect 'id = "3-' as_root app cat $etcd_key
     expect ansible etcdctl get unit
     expect_failure 'lacks its key' as_root app difato get --dir /var/lib/difato-etcd --space other --all
     expect 'PLAY RECAP' play
