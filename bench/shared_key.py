@@ -95,7 +95,8 @@ def seconds_to_stop(program: str, machine: Path) -> float:
             child = os.pidfd_open(int(holders.line(holder)))
             stack.callback(os.close, child)
             running.register(child)
-        run(program, "client", "revoke", 1, "--dir", machine.parent / "cluster")
+        cluster_folder = machine.parent / "cluster"
+        run(program, "client", "revoke", 1, "--keep-space-keys", "--dir", cluster_folder)
         began = time.monotonic()
         for _ in holders.members:
             running.unregister(running.poll()[0][0])

@@ -124,7 +124,7 @@ fn g9_no_restore_takes_keys_from_before_their_replacement_without_the_operators_
 fn g9_after_older_clients_the_status_demands_new_keys_in_every_folder_until_they_are_made() {
     let fleet = Fleet::with_thief();
     fleet.run(&format!(
-        "cp -a c d; difato client revoke --dir c --ssh 4; {REPLACE}
+        "cp -a c d; difato client revoke --dir c --ssh 4 --keep-space-keys; {REPLACE}
          back-up bare; cp c/keys/spaces/etcd.key found.key"
     ));
     assert!(!fleet.thief_rules());
@@ -202,7 +202,7 @@ fn g9_the_note_of_a_restore_reaches_a_folder_that_has_no_space_keys() {
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn g9_a_restore_without_ssh_names_the_revocation_that_it_has_undone() {
     let fleet = Fleet::with_thief();
-    fleet.run("difato client revoke --dir c --ssh 4");
+    fleet.run("difato client revoke --dir c --ssh 4 --keep-space-keys");
     fleet.lose_folder_and_newer_keys();
     let plan = fleet.run(
         "difato server prepare --dir $M0 >0.pub
@@ -289,7 +289,9 @@ fn g9_machines_and_colleagues_with_later_keys_follow_a_restore_with_older_ones()
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn f12_lost_keys_from_earlier_rotations_are_named_and_do_not_stop_the_replacement() {
     let fleet = Fleet::with_thief();
-    fleet.run("difato client rotate --dir c --ssh 1; rm c/keys/client-1.former.key");
+    fleet.run(
+        "difato client rotate --dir c --ssh 1 --keep-space-keys; rm c/keys/client-1.former.key",
+    );
     let said = fleet.run("difato cluster replace-keys --dir c --keys new.keys --yes");
     assert!(said.contains("lacks earlier keys of client 1") && !fleet.thief_rules(), "{said}");
 }
