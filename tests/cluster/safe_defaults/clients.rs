@@ -127,7 +127,8 @@ fn f15_the_files_of_a_revoked_client_open_no_new_value() {
     desk.ok("for space in own former deleted; do difato space create $space --client 0 --users 2
              done
              give 2; difato put k v --dir app2
-             difato space change former --client 0 --users 0; difato space delete deleted --client 0");
+             difato space change former --client 0 --users 0
+             difato space delete deleted --client 0");
     assert_eq!(desk.opens("app2"), ["default", "deleted", "former", "own"]);
     let never_held = desk.key_id("etcd");
     desk.ok("difato client revoke 2");

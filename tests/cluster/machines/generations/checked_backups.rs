@@ -134,7 +134,8 @@ fn g9_a_hosts_backup_with_keys_restores_with_saved_keys_that_have_older_or_newer
     fleet.run(
         "cp cluster.keys old.keys; difato client rotate 2 --dir c --ssh --keep-space-keys
          difato backup --dir $M0 monday; cp monday bare; cp -r $M0/keys monday.keys
-         difato client rotate 0 --dir c --ssh --keep-space-keys; difato cluster save-keys --dir c cluster.keys",
+         difato client rotate 0 --dir c --ssh --keep-space-keys
+         difato cluster save-keys --dir c cluster.keys",
     );
     fleet.run("difato backup --dir $M0 later; cp -r $M0/keys later.keys");
     ["monday", "later"].into_iter().for_each(|backup| fleet.add_keys(backup));

@@ -258,7 +258,8 @@ fn f9_a_space_key_that_a_withdrawn_client_had_is_shown_to_all_until_it_is_replac
 
     // The saved keys have the record too, for hosts that have lost theirs.
     fleet.run(&format!(
-        "difato client rotate --dir d --ssh 4 --keep-space-keys; difato cluster save-keys --dir d cluster.keys
+        "difato client rotate --dir d --ssh 4 --keep-space-keys
+         difato cluster save-keys --dir d cluster.keys
          for m in $M0 $M1 $M2; do
              rm $m/catalog.items
              echo '{{\"opened\":[],\"closed\":[]}}' | difato server catalog --dir $m --items

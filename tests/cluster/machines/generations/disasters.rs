@@ -146,7 +146,8 @@ fn what_restore_prints_works_after_a_change_of_generation() {
         "{CHANGE}; difato client add --dir c --ssh
          back-up monday; cp monday bare; cp -r c/keys monday.keys
          tar -xzf all-keys.tar.gz -C c --skip-old-files
-         difato client revoke 2 --dir c --ssh --keep-space-keys; difato cluster save-keys --dir c cluster.keys"
+         difato client revoke 2 --dir c --ssh --keep-space-keys
+         difato cluster save-keys --dir c cluster.keys"
     ));
     fleet.add_keys("monday");
     for (backup, way) in [("monday", "--keys"), ("bare", "--keys"), ("monday", "tar -xzf")] {

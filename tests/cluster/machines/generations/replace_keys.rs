@@ -134,7 +134,10 @@ fn f8_nothing_begins_that_cannot_end() {
     fleet.ends_with(&format!("touch b.down; {replace}"), 1, "if b is gone or unknown");
     fleet.run("rm b.down; difato client setup --dir d thief");
     fleet.ends_with(&replace, 2, "lacks the present key of client 6, 6 on thief");
-    fleet.run("difato client revoke --dir c --ssh 6 --keep-space-keys; difato space encrypt etcd --dir d --client 0");
+    fleet.run(
+        "difato client revoke --dir c --ssh 6 --keep-space-keys
+         difato space encrypt etcd --dir d --client 0",
+    );
     fleet.ends_with(&replace, 2, "lacks the present key of the encrypted space etcd");
     fleet.ends_with("difato cluster replace-keys --dir c --keys c/inside", 2, "would be lost");
     fleet.run("cmp cluster.keys old.keys; cmp c/cluster.toml before; test ! -e c/replacing-keys");
@@ -147,7 +150,8 @@ fn f8_a_run_can_follow_one_that_has_lost_against_a_colleague() {
     fleet.steal_everything();
     fleet.site.hook(
         r#"case $command in *--accept*) [ -e once ] || [ ! -e c/replacing-keys ] || {
-               touch once; (unset MACHINE; difato client revoke --dir d --ssh 3 --keep-space-keys </dev/null >&2); }
+               touch once; (unset MACHINE
+                difato client revoke --dir d --ssh 3 --keep-space-keys </dev/null >&2); }
            esac"#,
     );
     let replace = format!("{REPLACE} --yes");

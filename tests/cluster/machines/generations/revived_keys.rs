@@ -67,6 +67,8 @@ fn f8_no_stolen_key_opens_a_space_that_was_deleted_while_all_keys_were_replaced(
         let options = SpaceOptions::open_to(Who::All);
         service.create_space_with_stored_key("vault", options).await.unwrap();
     });
+    // The machine has had no right in the deleted space, so it has only the id of the new key.
+    fleet.run("difato client update --dir c");
     check_new_value();
     fleet.run("cmp <(tar -xOf cluster.keys keys/spaces/vault.key) c/keys/spaces/vault.key");
 

@@ -141,7 +141,8 @@ fn f2_a_revocation_during_a_new_space_key_withdraws_that_key() {
     fleet.site.hook(
         r#"case $MACHINE:$command in b:*receive*) [ -e once ] || {
                touch once b.down
-               (unset MACHINE; difato client revoke --dir c --ssh 4 --keep-space-keys </dev/null >&2 || true)
+               (unset MACHINE
+                difato client revoke --dir c --ssh 4 --keep-space-keys </dev/null >&2 || true)
                rm b.down; }
            esac"#,
     );
@@ -295,7 +296,8 @@ fn f7_shared_saved_keys_lose_no_key() {
 
     // Each has a key that the other lacks.
     fleet.run(&format!(
-        "{FETCH}; difato client rotate --dir d --ssh 4 --keep-space-keys; difato client rotate --dir c --ssh 5 --keep-space-keys
+        "{FETCH}; difato client rotate --dir d --ssh 4 --keep-space-keys
+         difato client rotate --dir c --ssh 5 --keep-space-keys
          {SAVE}; {bobs_save}; {SAVE}; difato cluster restore-keys --dir new cluster.keys
          for id in 0 4 5; do cmp {{c,new}}/keys/client-$id.key; done"
     ));
@@ -320,8 +322,10 @@ fn f7_shared_saved_keys_lose_no_key() {
 fn f7_the_last_key_of_a_revoked_client_stays_saved() {
     let fleet = Fleet::with_two_folders();
     fleet.run(&format!(
-        "difato client rotate --dir c --ssh 4 --keep-space-keys; {SAVE}; cp c/keys/client-4.key last.key
-         difato client revoke --dir c --ssh 4 --keep-space-keys; difato cluster save-keys --dir d cluster.keys
+        "difato client rotate --dir c --ssh 4 --keep-space-keys
+         {SAVE}; cp c/keys/client-4.key last.key
+         difato client revoke --dir c --ssh 4 --keep-space-keys
+         difato cluster save-keys --dir d cluster.keys
          tar -xOf cluster.keys keys/client-4.key | cmp - last.key"
     ));
 }
@@ -336,7 +340,8 @@ fn a_space_key_that_was_never_saved_locks_no_machine_out() {
     }
     fleet.works("a");
     fleet.run(
-        "difato client revoke --dir d --ssh 3 --keep-space-keys; grep -q 'revoked = .3' a.home/.config/*/cl*s.toml",
+        "difato client revoke --dir d --ssh 3 --keep-space-keys
+         grep -q 'revoked = .3' a.home/.config/*/cl*s.toml",
     );
     fleet.run("difato cluster restore-keys --dir d a.home/.config/difato/keys/spaces/default.key");
     fleet.run(rotate);

@@ -166,7 +166,7 @@ fn given_spaces(args: &ExportArgs, paths: &Paths) -> Result<BTreeSet<String>> {
     Ok(spaces)
 }
 
-/// F14: the note stays in the folder if the hosts do not answer, and each later command tries again.
+/// F14: the note stays in the folder if the hosts do not answer, and later commands try again.
 fn tell_hosts(dir: &Path, what: &str) {
     if Folder::open(dir).is_ok_and(|folder| holders::are_unshared(&folder))
         && let Err(why) = holders::exchange(dir)
