@@ -214,7 +214,10 @@ impl LockedFolder {
     pub fn note_changed_machine(&self, old: Option<&Machine>, new: &Machine) -> Result<()> {
         let tags = Tags::read(&self.paths);
         let had_key = |space: &str| old.is_some_and(|old| may_have_key(old, space));
-        let lost = tags.current.iter().filter(|(_, (space, _))| had_key(space));
+        let holders = Holders::load(&self.paths);
+        let lost = tags.current.iter().filter(|(_, (space, key))| {
+            had_key(space) && !holders.was_never_sent(new.client, space, *key)
+        });
         let lost = lost.filter(|(_, (space, _))| !may_have_key(new, space));
         self.expose(
             lost.map(|(tag, _)| Item::new(Kind::KeyOfNarrowed, new.client, *tag)).collect(),

@@ -188,6 +188,13 @@ impl Holders {
         self.given(client).is_some_and(|given| covers(&given.on_machine, space, key))
     }
 
+    /// Whether the notes know the client's listed machine, and show that it has never had this key.
+    pub fn was_never_sent(&self, client: u32, space: &str, key: KeyId) -> bool {
+        let sent = self.given(client).map(|given| &given.on_machine);
+        self.knows_all_holders(space, key)
+            && sent.is_some_and(|sent| !sent.is_empty() && !sent.contains_key(space))
+    }
+
     /// Whether a bundle of `difato client export` had this key, or a later one.
     pub fn was_exported(&self, client: u32, space: &str, key: KeyId) -> bool {
         self.given(client).is_some_and(|given| covers(&given.exported, space, key))
