@@ -40,6 +40,10 @@ fn f14_a_revocation_respects_the_export_of_a_colleague() {
     assert!(fleet.has_key("a", "d", "default"));
 
     let export = said.split('`').find(|words| words.starts_with("difato client export"));
+    // Ann takes the same steps meanwhile, with a next key of her own.
+    fleet.ends_with("difato client revoke --dir c 4", 1, "cut off the exported client 1.");
+    fleet.run("difato client export --dir c --id 1 --to app");
+    fleet.ends_with(revoke, 1, "cut off the exported client 1.");
     fleet.run(&export.expect(&said).replace("MACHINE", "app"));
     // Nor does the command cut off a listed machine that is away.
     fleet.ends_with(&format!("touch b.down; {revoke}"), 1, "the space is unchanged");

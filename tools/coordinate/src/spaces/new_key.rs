@@ -239,12 +239,13 @@ impl<'a> NewKey<'a> {
         let folder = Folder::lock_as_owner(self.paths.dir())?;
         let present = self.present()?.map_or(0, |file| file.id.counter);
         let used = present.max(old.as_ref().map_or(0, |key| key.id().counter));
-        let prepared = self.next()?.filter(|next| next.id.counter > used);
+        // A client that has a colleague's later key as its next one would refuse this folder's.
+        let handed_out = Holders::load(&self.paths).highest_counter(self.space.name());
+        let is_usable = |next: &KeyFile| next.id.counter > used && next.id.counter >= handed_out;
+        let prepared = self.next()?.filter(is_usable);
         let was_prepared = prepared.is_some();
         // A client that has a withdrawn key must take this one as newer.
         let highest = used.max(highest_spare(&self.paths, self.space.name()));
-        // Otherwise a client with a colleague's prepared key would seem to have this one (F14).
-        let handed_out = Holders::load(&self.paths).highest_counter(self.space.name());
         let counter = next_counter(&folder, highest.max(handed_out));
         let next = prepared.map_or_else(|| KeyFile::generate(self.space.name(), counter), Ok)?;
         folder.note_new_space_key(&next)?;

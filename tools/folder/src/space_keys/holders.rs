@@ -51,6 +51,26 @@ struct Given {
     exported: Counters,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     on_machine: Counters,
+    /// By space, the next key that its exported files have.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    prepared: BTreeMap<String, Prepared>,
+}
+
+/// An exported next key. Two folders may each have prepared one, so a counter does not identify it.
+/// A client's folder keeps the higher counter, or else the later export, as this order does.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Prepared {
+    counter: u32,
+    exported_at: u32,
+    id: String,
+}
+
+impl Given {
+    fn note_prepared(&mut self, space: &str, key: &Prepared) {
+        if self.prepared.get(space).is_none_or(|known| known < key) {
+            self.prepared.insert(space.to_owned(), key.clone());
+        }
+    }
 }
 
 /// By client id, what was handed out. This is the part of the notes that the hosts keep.
@@ -112,6 +132,7 @@ impl HandOuts {
             for (space, counter) in &theirs.on_machine {
                 raise(&mut own.on_machine, space, *counter);
             }
+            theirs.prepared.iter().for_each(|(space, key)| own.note_prepared(space, key));
         }
     }
 
@@ -195,14 +216,16 @@ impl Holders {
             && sent.is_some_and(|sent| !sent.is_empty() && !sent.contains_key(space))
     }
 
-    /// Whether a bundle of `difato client export` had this key, or a later one.
-    pub fn was_exported(&self, client: u32, space: &str, key: KeyId) -> bool {
-        self.given(client).is_some_and(|given| covers(&given.exported, space, key))
+    /// Whether the client's exported files have exactly this key as their next one.
+    pub fn has_next_key(&self, client: u32, space: &str, key: KeyId) -> bool {
+        let prepared = self.given(client).and_then(|given| given.prepared.get(space));
+        prepared.is_some_and(|prepared| prepared.id == key.to_string())
     }
 
-    /// Whether the client has got this key or a later one, in either way.
+    /// Whether the client has got this key or a later one, on its machine or in an export.
     pub fn was_given(&self, client: u32, space: &str, key: KeyId) -> bool {
-        self.was_sent(client, space, key) || self.was_exported(client, space, key)
+        self.was_sent(client, space, key)
+            || self.given(client).is_some_and(|given| covers(&given.exported, space, key))
     }
 
     /// The highest counter that any folder has handed out for this space, or 0.
@@ -291,6 +314,11 @@ impl LockedFolder {
                     now.max(given.exported_at.max(given.cleared_at).saturating_add(1));
                 for file in keys.usable() {
                     raise(&mut given.exported, &file.space, file.id.counter);
+                }
+                for (space, file) in &keys.next {
+                    let (counter, id) = (file.id.counter, file.id.to_string());
+                    let key = Prepared { counter, exported_at: given.exported_at, id };
+                    given.note_prepared(space, &key);
                 }
             }
         })

@@ -99,8 +99,10 @@ impl Survey {
     /// The exported clients that use the space, and lack the key to which it would switch.
     fn would_cut_off(&self, rights: &Rights, space: &str) -> Result<BTreeSet<u32>> {
         let next = KeyFile::load(&key_file::next_path(&self.folder.paths, space), space)?;
+        // `space encrypt` passes over a prepared key that a colleague's has overtaken.
+        let next = next.filter(|next| next.id.counter >= self.holders.highest_counter(space));
         let lacks_next = |id: u32| {
-            next.as_ref().is_none_or(|next| !self.holders.was_exported(id, space, next.id))
+            next.as_ref().is_none_or(|next| !self.holders.has_next_key(id, space, next.id))
         };
         let roster = &self.list.roster;
         let is_affected = |id: &u32| {
