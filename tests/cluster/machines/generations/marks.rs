@@ -8,7 +8,7 @@ const LOG: &str = "--machines $M0,$M1,$M2 --application log";
 
 impl Fleet {
     /// This counter of each server of the operator's folder `dir`, once all of them serve.
-    pub(super) fn counters(&self, dir: &str, name: &str) -> Vec<u64> {
+    fn counters(&self, dir: &str, name: &str) -> Vec<u64> {
         super::super::until_repaired(|| self.site.is_healthy(dir));
         let said = self.run(&format!("difato status --dir {dir} --json"));
         let servers: Vec<serde_json::Value> = serde_json::from_str(&said).unwrap();

@@ -3,10 +3,12 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
+use client::admin::query_status;
 use cluster_folder::cluster_text::planned::PlannedSettings;
-use shared_registers::cluster::Durability;
+use shared_registers::cluster::{Durability, Paths, load_keys};
 use shared_registers::layout::read;
-use testing::processes::{path, until};
+use testing::processes::clients::runtime;
+use testing::processes::{PATIENCE, counter, path, until};
 
 use super::{Fleet, UNIT};
 use crate::backup::assert_refused;
@@ -32,6 +34,14 @@ impl Fleet {
         self.run("difato client export --dir c --id 1-3 | difato client install - --dir app");
     }
 
+    /// The value with which each server of the operator's folder `dir` runs, once all of them serve.
+    fn setting_in_force(&self, dir: &str, name: &str) -> Vec<u64> {
+        super::super::until_repaired(|| self.site.is_healthy(dir));
+        let keys = load_keys(&Paths::new(self.site.file(dir)).operator_keys()).unwrap();
+        let reports = runtime().block_on(query_status(&self.cluster(dir), &keys, PATIENCE));
+        reports.iter().flatten().map(|status| counter(status, &format!("setting:{name}"))).collect()
+    }
+
     /// Asserts that the folder `dir` has these settings, and that all its servers run with them.
     #[track_caller]
     fn assert_settings(&self, dir: &str, wanted: PlannedSettings) {
@@ -42,7 +52,7 @@ impl Fleet {
             ("retain_bytes", wanted.retain_bytes as u64),
             ("lease_clock", u64::from(wanted.lease_clock)),
         ] {
-            assert_eq!(self.counters(dir, &format!("setting:{name}")), [value; 3], "{name}");
+            assert_eq!(self.setting_in_force(dir, name), [value; 3], "{name}");
         }
     }
 }
@@ -84,10 +94,11 @@ fn g11_a_restore_keeps_the_settings_whether_the_backup_or_the_folder_is_older() 
     fleet.set_up_weak_log();
     fleet.run(
         "difato send --dir app --client 1 hello
-         difato cluster save-keys --dir c old.keys; difato backup --dir c --ssh before",
+         difato cluster save-keys --dir c old.keys; cp old.keys new.keys
+         difato backup --dir c --ssh before",
     );
-    fleet.change(TO_SAFE);
-    fleet.run("difato cluster save-keys --dir c new.keys; difato backup --dir c --ssh after");
+    fleet.change(&format!("{TO_SAFE} --keys new.keys"));
+    fleet.run("difato backup --dir c --ssh after");
     for (backup, dir, keys) in [("before", "c", "new.keys"), ("after", "anew", "old.keys")] {
         fleet.stop("$M0 $M1 $M2");
         fleet.run(&format!("difato cluster restore {backup} --dir {dir} --keys {keys} --yes"));
@@ -116,7 +127,7 @@ fn g11_a_plan_by_hand_changes_the_settings_unless_a_host_would_keep_its_own() {
     until("the host is ready", || switch.stdout().starts_with("Ready"));
     fleet.run("difato cluster seal --dir c");
     switch.wait().done();
-    assert_eq!(fleet.counters("c", "setting:durability"), [1]);
+    assert_eq!(fleet.setting_in_force("c", "durability"), [1]);
     assert_eq!(fleet.run("difato get --dir c greeting").trim_end(), "hello");
 }
 
@@ -156,7 +167,7 @@ fn g11_after_a_change_to_disk_under_load_a_power_failure_costs_no_answered_reque
     // A server ends with its guard, and has no time to sync.
     (0..3).for_each(|id| fleet.units.remove(&id).unwrap().kill_with_children());
     let has_stopped = |machine: &String| {
-        let paths = shared_registers::cluster::Paths::new(fleet.site.file(machine));
+        let paths = Paths::new(fleet.site.file(machine));
         !cluster_folder::Folder::any_server_runs(&paths)
     };
     until("all hosts have ended", || fleet.site.machines.iter().all(has_stopped));
