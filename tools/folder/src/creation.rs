@@ -38,6 +38,7 @@ const EXPLANATION: &str = "\
 #
 # Do not change `cluster_id`, `f`, `clients`, `admin_key`, `plan` or the number of [[server]]
 # tables: they must match the key files. For other servers, run `difato cluster change`.
+# That command also changes `durability`, `retain_*` and `lease_clock`.
 # To get more clients, run `difato client add`.
 #
 # application         What the guests replicate. It must be the same on all servers.
@@ -52,6 +53,7 @@ const EXPLANATION: &str = "\
 #                     `signature`: always a signature. This adds about 0.25 ms to each request.
 # guest_keys          `expiring`: guests get a key for each connection from their hosts, which
 #                     lasts 90 seconds. Do not change or remove this line.
+# lease_clock         Whether hosts measure the time by which an application's leases end.
 #
 # [timing], in milliseconds, except for spin_us
 # resend_ms           After this time, a client sends an unanswered request to all servers.
@@ -90,7 +92,7 @@ const EXPLANATION: &str = "\
 /// What follows [`EXPLANATION`] in a cluster of the coordination service.
 const COORDINATION_EXPLANATION: &str = "\
 # This cluster runs the coordination service. See docs/reference/coordination.md.
-# lease_clock         Hosts measure the time by which leases end. It must stay `true`.
+# lease_clock         It must stay `true`.
 # sealing_keys        The public keys for which clients encrypt secrets, by client id.
 # change_cap_ms       The shortest lease is 8 x f x this value, rounded up to seconds.
 # max_payload_bytes   It must be at least 4194304.
