@@ -9,6 +9,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use cluster_folder::Folder;
 use cluster_folder::shell::quote_path;
+use cluster_folder::space_keys::holders::presumed_exported;
 use cluster_folder::weak_settings::WeakSettings;
 use coordination::{DEFAULT_SPACE, KeyId, SpaceInfo};
 use coordination_client::Coordination;
@@ -58,6 +59,7 @@ pub(crate) async fn find(folder: &Folder, reports: &[StatusReport]) -> Result<Ve
             found.extend(of_space(&space, &keys, dir));
         }
     }
+    found.extend(unnoted_exports(folder));
     Ok(found)
 }
 
@@ -101,6 +103,23 @@ fn of_cluster(cluster: &Cluster, dir: &Path, reports: &[StatusReport]) -> Vec<We
         });
     }
     found
+}
+
+/// Earlier releases did not note whom `client export` has given keys.
+fn unnoted_exports(folder: &Folder) -> Option<WeakSetting> {
+    let count = presumed_exported(folder).len();
+    (count > 0).then(|| WeakSetting {
+        name: "exported".to_owned(),
+        risk: format!(
+            "{count} of the clients count as exported by hand, so a revocation cannot replace the \
+             keys of their spaces by itself"
+        ),
+        remedy: format!(
+            "run `difato client not-exported --dir {} IDS`, with the ids whose keys have never left \
+             this folder",
+            quote_path(folder.paths.dir())
+        ),
+    })
 }
 
 fn of_space(space: &SpaceInfo, keys: &BTreeMap<String, KeyId>, dir: &Path) -> Vec<WeakSetting> {
