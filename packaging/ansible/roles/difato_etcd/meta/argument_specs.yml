@@ -21,7 +21,9 @@ argument_specs:
         type: path
         required: true
       difato_etcd_spaces:
-        description: The spaces whose keys the front end gets. The default is all in which it has a right.
+        description:
+          - The only other spaces whose keys the front end gets.
+          - A front end of the space etcd gets by default the keys of all in which it has a right.
         type: list
         elements: str
       difato_etcd_variables:

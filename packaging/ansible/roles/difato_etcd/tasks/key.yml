@@ -6,7 +6,7 @@
     cmd: >-
       set -o pipefail;
       difato client export --dir {{ difato_dir | quote }} --id {{ difato_etcd_client | int }}
-      --etcd --serve={{ difato_etcd_served | quote }}
+      --etcd {{ '--serve=' ~ (difato_etcd_served | quote) if difato_etcd_served != 'etcd' else '' }}
       {{ '--spaces=' ~ (difato_etcd_spaces | join(',') | quote) if difato_etcd_spaces is defined else '' }}
       | base64
     executable: /bin/bash
