@@ -233,6 +233,7 @@ mod tests {
             paths.read_file(id),
             paths.write_file(id),
             paths.tags(id),
+            paths.program_note(id),
             paths.snapshot_disk(id),
         ];
         assert_eq!(names_with(InServerBundle, &[12].into()), names(&of_server));
