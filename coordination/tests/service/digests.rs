@@ -216,3 +216,27 @@ fn changes_admissions_and_deletions_give_the_recorded_bytes() {
     });
     assert_recorded("changes", &lines);
 }
+
+#[test]
+fn scrubs_give_the_recorded_bytes() {
+    let lines = [5, 6].map(|level| {
+        let mut service = Service::with_sizes(SIZES);
+        service.raise_level(level, DEFAULT_CAPACITY).unwrap();
+        let mut recorder = Recorder::new(service, 0);
+        // The deleted space has the smaller part of each segment, so only a scrub rewrites it.
+        for at in 0..40 {
+            for (space, bytes) in [(DEFAULT_SPACE, 120), (ETCD_SPACE, 10)] {
+                let put = then(Put::new(nth(at), vec![7; bytes]));
+                recorder.send(1, &to(space, SpaceRequest::Batch(put)).encode());
+            }
+        }
+        recorder.send(0, &to(ETCD_SPACE, SpaceRequest::Delete).encode());
+        let rewriting = Scrub::Rewriting { from: 0, until: u64::MAX };
+        for so_far in [Scrub::Freeing, Scrub::Freeing, rewriting] {
+            recorder.send(0, &LargeRequest::Scrub(so_far).encode());
+            recorder.service.advance(1);
+        }
+        format!("scrubs {:?} {}", recorder.row(), recorder.digests())
+    });
+    assert_recorded("scrubs", &lines);
+}

@@ -159,6 +159,9 @@ impl Recorder {
         if let Ok((reply, _)) = Reply::decode_with_move(bytes) {
             return reply;
         }
+        if let Ok((reply, _)) = Reply::decode_with_scrub(bytes) {
+            return reply;
+        }
         if let Ok((reply, _)) = Reply::decode_with_level(bytes) {
             self.note("level");
             return reply;

@@ -60,6 +60,8 @@ pub(crate) fn run(mut bytes: &[u8]) {
                 || Reply::decode_with_level(&reply).is_ok()
                 || Reply::decode_with_bundle(&reply).is_ok()
                 || Reply::decode_with_copy(&reply).is_ok()
+                || Reply::decode_with_move(&reply).is_ok()
+                || Reply::decode_with_scrub(&reply).is_ok()
                 || Reply::decode_with_protection(&reply).is_ok();
             assert!(decodes, "clients can decode every reply");
             service.check_invariants();
