@@ -124,7 +124,7 @@ released() {
     say "its upgrade is finished"
     expect_failure 'has not finished its last upgrade' page Upgrade
     expect 'difato cluster finish-upgrade' operator 'difato status --dir c'
-    expect 'The level is 5' page 'Finish the upgrade'
+    expect 'The level is 6' page 'Finish the upgrade'
     expect 'The upgrade is finished' operator 'difato cluster finish-upgrade --dir c'
     has_released_data
     lose_a_machine

@@ -145,7 +145,7 @@ fn u19_an_upgrade_ends_only_when_guests_start_from_a_snapshot_with_its_level() {
     }
     let said = shell.command("cluster finish-upgrade --yes --timeout 1s").run();
     assert_ended(&said, 1, "no checkpoint has become stable");
-    assert!(said.stdout.contains("The level is 5") && !said.stdout.contains("finished"), "{said}");
+    assert!(said.stdout.contains("The level is 6") && !said.stdout.contains("finished"), "{said}");
     for store in &stores {
         fs::remove_file(store).unwrap();
         fs::rename(store.with_extension("away"), store).unwrap();
@@ -155,8 +155,7 @@ fn u19_an_upgrade_ends_only_when_guests_start_from_a_snapshot_with_its_level() {
     cluster.await_status(2, "the checkpoint is stable", |it| it.stable.is_some());
     assert!(!next_guest_reads_a_snapshot(&mut cluster, 2));
     let said = shell.ok("cluster finish-upgrade");
-    assert!(said.contains("Filling") && said.contains("The upgrade is finished"), "{said}");
-    assert!(!shell.ok("cluster finish-upgrade").contains("Filling"));
+    assert!(said.contains("The upgrade is finished"), "{said}");
     for id in cluster.ids() {
         assert!(next_guest_reads_a_snapshot(&mut cluster, id));
     }

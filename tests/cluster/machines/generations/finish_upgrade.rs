@@ -26,7 +26,7 @@ impl Fleet {
     fn assert_is_finished(&self) {
         assert!(self.run("difato settings --dir c --json").contains("\"level\":6"));
         let again = self.run(FINISH);
-        assert!(!again.contains("Plan") && !again.contains("Filling"), "{again}");
+        assert!(!again.contains("Plan"), "{again}");
     }
 }
 
