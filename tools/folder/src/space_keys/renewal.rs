@@ -8,17 +8,12 @@ use std::fs;
 
 use anyhow::Result;
 use coordination::KeyId;
-use coordination_client::key_file::{self, FOLDER, KeyFile};
+use coordination_client::key_file::{self, FOLDER, KeyFile, counter_after};
 use shared_registers::cluster::Paths;
 
 use super::present_in;
 use crate::catalog::seen::Seen;
-use crate::{Folder, LockedFolder, revived_keys, state};
-
-/// The start of 2026, in seconds since 1970.
-const COUNTER_EPOCH_SECONDS: u64 = 1_767_225_600;
-/// A clock that is centuries ahead must leave counters for later keys.
-const MAX_COUNTER_FROM_CLOCK: u64 = 1 << 31;
+use crate::{Folder, LockedFolder, revived_keys};
 
 /// The result of [`LockedFolder::renew_space_key`].
 pub struct RenewedKey {
@@ -35,14 +30,6 @@ pub fn highest_spare(paths: &Paths, space: &str) -> u32 {
     };
     let files = fs::read_dir(paths.dir().join(FOLDER)).into_iter().flatten();
     files.flatten().filter_map(counter).max().unwrap_or(0)
-}
-
-/// A client takes only a key with a higher counter than its own. Another folder may have given the
-/// deleted space keys that this one has never seen, and no server remembers them. So the counter
-/// jumps to the time, as revisions do at a restore.
-fn counter_after(highest_known: u32) -> u32 {
-    let seconds = (state::now().0 / 1_000_000).saturating_sub(COUNTER_EPOCH_SECONDS);
-    highest_known.saturating_add(1).max(seconds.min(MAX_COUNTER_FROM_CLOCK) as u32)
 }
 
 /// The counter for the next key of a space. It jumps only where clients may have keys that the
