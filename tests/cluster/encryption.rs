@@ -123,11 +123,12 @@ impl User {
 }
 
 /// The command has failed, and has printed only one line with these parts, besides any notes about
-/// etcd's keys, and about servers that are slow.
+/// etcd's keys, erased plaintext, and servers that are slow.
 #[track_caller]
 fn assert_sentence(said: &CommandOutput, parts: &[&str]) {
     let notes = [
         "etcd's clients do not see",
+        "no new backup holds the old plaintext",
         "; retrying",
         "enough again",
         "cannot order",

@@ -83,6 +83,7 @@ fn every_command_with_results_has_json() {
     let without_results = [
         "client export",
         "client install",
+        "client not-exported",
         "client setup",
         "client update",
         "cluster backups",

@@ -81,7 +81,7 @@ fn the_only_copy_of_a_newer_key_goes_from_a_client_to_the_operator() {
 fn the_command_that_an_installation_suggests_works_with_its_keys() {
     let cluster = builder().start();
     let user = User::of(&cluster);
-    user.ok("space change etcd --users 1 --client 0");
+    user.ok("space change etcd --users 0,1 --client 0");
     for (id, spaces) in ["etcd", "etcd", "default", "''"].iter().enumerate() {
         let install = format!(
             "unset SUDO_USER; difato client export --id {id} --spaces {spaces} |

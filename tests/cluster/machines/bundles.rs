@@ -77,7 +77,9 @@ fn a_bundle_has_one_partys_files_and_the_marker_only_once() {
     );
 
     site.run("rm c/keys/operator.key; difato client rotate 2 --dir c").done();
-    site.run("difato client revoke 3 --dir c; difato retire --id 0 --dir c --yes").done();
+    // The exported server has no list yet.
+    assert_eq!(site.run("difato client revoke 3 --dir c").code, Some(1));
+    site.run("difato retire --id 0 --dir c --yes").done();
     let keys = "keys/clients.key keys/guest-1.key keys/host-1.clients keys/host-1.key";
     assert_eq!(server().1, format!("clients.toml cluster.toml {keys} retired.toml server.toml"));
     site.run("cmp c/keys/host-1.clients d/keys/host-1.clients").done();
@@ -108,12 +110,12 @@ fn a_wrong_bundle_is_refused_and_changes_nothing() {
     let site = Site::new();
     site.init();
     site.run(
-        "difato cluster init other --machines $M0,203.0.113.1,203.0.113.2 --clients 2
+        "difato cluster init other --machines $M0,203.0.113.1,203.0.113.2 --clients 2 --plain
          difato cluster init nat --machines 203.0.113.1,203.0.113.2,203.0.113.3 --clients 1
+         for dir in c other; do difato client export --dir $dir --id 1 >$dir-client.tar; done
          for name in c-0 c-1 other-0 other-1 nat-0; do
              difato server export --dir ${name%-*} --id ${name#*-} >$name.tar
          done
-         for dir in c other; do difato client export --dir $dir --id 1 >$dir-client.tar; done
          head -c -1 c-0.tar >cut.tar; sed 's/^record_tags/Record_tags/' c-0.tar >changed.tar
          difato server install c-0.tar --dir server; echo state >server/registers/0/read
          difato client install c-client.tar --dir client

@@ -106,7 +106,7 @@ fn g9_a_restore_with_outdated_saved_keys_names_and_blocks_the_spaces_without_a_k
         fleet.stop("$M0");
         let said = fleet.run(&format!("rm -r c; cp old.keys cluster.keys; {restore}"));
         assert!(said.contains("No key here opens the encrypted spaces default, vault,"), "{said}");
-        fleet.run("difato put --dir c --space etcd k marlin; rm -rf exported");
+        fleet.run("difato put --dir c --client 0 --space etcd k marlin; rm -rf exported");
         fleet.run("difato client export --dir c --id 1 | difato client install - --dir exported");
         for flags in ["--dir c", "--dir c --space vault", "--dir exported --space vault"] {
             let put = fleet.try_run(&format!("difato put {flags} k marlin"));
