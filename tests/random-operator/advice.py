@@ -16,6 +16,7 @@ import access
 from findings import Check
 from machines import Fault, Machine, Result
 from model import SavedKeys, includes
+from servers import with_ssh
 from world import ENCRYPT_CALLS, Advice, ClientMachine, World
 
 SAVE_KEYS = "difato cluster save-keys --dir c cluster.keys"
@@ -104,11 +105,8 @@ def follow_finding(world: World, command: str) -> None:
     world.counts["followed findings"] += 1
     if command.startswith(access.ENCRYPT):
         return encrypt(world, command.split()[3], command)
-    for server in world.servers:
-        server.must("rm no-ssh")
-    remember(world, world.operator.must(command))
-    for server in world.servers:
-        server.must("touch no-ssh")
+    with with_ssh(world.servers):
+        remember(world, world.operator.must(command))
 
 
 def reach_forgotten_hosts(world: World) -> None:

@@ -9,6 +9,7 @@ import advice
 from access import APPLY, KEEPS_SPACE_KEYS, REVOKE
 from daily import KEYS
 from machines import Fault, Result
+from servers import with_ssh
 from world import ClientMachine, World
 
 MAX_APPS = 3
@@ -86,12 +87,12 @@ def revoke_client(world: World) -> None:
 
 
 def finish_revocation(world: World, revoked: ClientMachine) -> None:
-    """Takes the steps that the command prints, until it exits with 0."""
+    """Takes the steps that the command prints, until it exits with 0. That needs ssh."""
     for name, space in world.spaces.items():
         if not space.is_settled:
             advice.encrypt(world, name)
     for _ in range(MAX_RUNS):
-        with cutting_nobody_off(world):
+        with cutting_nobody_off(world), with_ssh(world.servers):
             result = revoke_again(world, revoked.client)
         if result.ok:
             held = world.access.held_by(revoked)

@@ -53,6 +53,15 @@ def without_ssh(machines: Sequence[Machine]) -> Iterator[None]:
         machine.must("rm no-ssh")
 
 
+@contextlib.contextmanager
+def with_ssh(machines: Sequence[Machine]) -> Iterator[None]:
+    for machine in machines:
+        machine.must("rm no-ssh")
+    yield
+    for machine in machines:
+        machine.must("touch no-ssh")
+
+
 def with_descendants(pids: list[int]) -> list[int]:
     children = []
     for name in filter(str.isdigit, os.listdir("/proc")):
