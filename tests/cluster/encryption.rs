@@ -133,6 +133,7 @@ fn assert_sentence(said: &CommandOutput, parts: &[&str]) {
         "enough again",
         "cannot order",
         "orders requests again",
+        "no new backup holds the old plaintext",
     ];
     let mut lines = said.stderr.lines().filter(|line| !notes.iter().any(|it| line.contains(it)));
     let has_parts = lines.next().is_some_and(|line| parts.iter().all(|it| line.contains(it)));
