@@ -177,8 +177,9 @@ fn cluster_up_leaves_the_state_of_another_application_alone() {
         let words = ["belongs to an application of your own, but the application `echo-sized` was"];
         assert_refused(&built_in(&cluster.folder), &words);
         assert!(state(&cluster.folder) == before, "it changed something");
-        let said = difato(["cluster", "up", path(&cluster.folder.dir)]).run();
-        assert_refused(&said, &words);
+        let up = || difato(["cluster", "up", path(&cluster.folder.dir)]);
+        assert_refused(&up().run(), &["the built-in guest could undo answered requests"]);
+        assert_refused(&up().args(["--replay"]).run(), &words);
         assert!(state(&cluster.folder)[1] == before[1], "it changed a snapshot");
         start_all(&mut cluster);
         let sum = 5 + if times == 1 { 1 } else { 301 };
@@ -207,7 +208,8 @@ fn state_without_a_name_is_refused_to_who_cannot_restore_it() {
     let words = ["the application `echo-sized` cannot restore the snapshot", "nothing was changed"];
     assert_refused(&built_in(&cluster.folder), &words);
     assert!(state(&cluster.folder) == before, "it changed something");
-    assert_refused(&difato(["cluster", "up", path(&cluster.folder.dir)]).run(), &words);
+    let up = difato(["cluster", "up", path(&cluster.folder.dir), "--replay"]);
+    assert_refused(&up.run(), &words);
     assert!(state(&cluster.folder)[1] == before[1], "it changed a snapshot");
     start_all(&mut cluster);
     assert_eq!(add(&caller, 0), "300");
@@ -222,7 +224,9 @@ fn state_without_a_name_or_a_snapshot_opens_and_is_not_taken_over_by_mistake() {
     assert_eq!(add(&caller, 5), "5");
     stop_all(&mut cluster);
     cluster.ids().for_each(|id| {
+        // Early releases noted neither the application nor its program.
         let _ = fs::remove_file(owner(&cluster.folder, id));
+        fs::remove_file(cluster.folder.paths().program_note(ServerId(id))).unwrap();
     });
     let running = up(&cluster.folder);
     assert_eq!(add(&caller, 7), "", "not a counter");

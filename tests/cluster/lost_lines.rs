@@ -56,9 +56,9 @@ fn without_comments_guests_start_and_backups_and_bundles_are_whole() {
     let status = folder.command("status", &[]).stdout;
     assert!(status.contains("put it back: # first-settings: level="), "{status}");
     interrupt(running);
-    for party in ["client", "server"] {
+    for (party, flags) in [("client", "--spaces default"), ("server", "")] {
         let steps = format!(
-            "difato {party} export --dir c --id 1 | difato {party} install - --dir {party}
+            "difato {party} export --dir c --id 1 {flags} | difato {party} install - --dir {party}
              grep '^# first-settings:' {party}/cluster.toml
              cmp c/first-settings {party}/first-settings"
         );

@@ -25,6 +25,10 @@ const POISON: &str = "poison";
 struct Fragile(KeyValue);
 
 impl Application for Fragile {
+    fn order_is_public(&self) -> bool {
+        true
+    }
+
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
         assert!(message.payload != POISON.as_bytes());
         self.0.execute(message)
