@@ -50,7 +50,7 @@ fn an_older_chat_gets_the_rule_and_a_full_one_goes_on_after_a_trim() {
     assert_refused(chat(&cluster, "trim general").run(), "--keep");
     assert_refused(chat(&cluster, "trim nothing --keep 1").run(), "no topic");
     assert!(chat(&cluster, "trim general --keep 1").run().done().contains(r#""deleted":2"#));
-    assert_eq!(rui.log(4)[3], "rui: four");
+    assert_eq!(rui.log(2), ["ana: three", "rui: four"]);
     assert_eq!(export(&cluster, "general"), ["ana: three", "rui: four"]);
     assert_eq!(export(&cluster, "other"), ["ana: elsewhere"]);
     assert_eq!(stored(&cluster, "chat-log"), (3, 3));
