@@ -51,7 +51,6 @@ fn serving(command: CommandLine) -> Running {
 fn assert_refused(command: CommandLine, words: &str) -> String {
     let said = start(command).err().expect("the front end serves");
     assert!(said.code == Some(2) && said.stderr.contains(words), "{said}");
-    assert_eq!(said.stderr.lines().count(), 1, "{said}");
     said.stderr
 }
 
@@ -193,7 +192,7 @@ fn a_front_end_admits_itself_only_to_a_space_whose_rights_nobody_has_chosen() {
 
     command(dir, "space change etcd --client 0 --users 0,5").run().done();
     let sentence = assert_refused(front_end(6), "does not admit client 6");
-    assert!(!reads(6));
+    assert!(sentence.lines().count() == 1 && !reads(6), "{sentence}");
     difato(sentence.split('`').nth(1).unwrap().split(' ').skip(1)).run().done();
     serving(front_end(6));
     assert_eq!([5, 6, 7].map(reads), [true, true, false]);

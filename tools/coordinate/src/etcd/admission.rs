@@ -12,6 +12,7 @@ use cluster_tools::error::bad_input;
 use cluster_tools::output;
 use coordination_client::admin::{ETCD_SPACE, SpaceOptions, Who};
 use coordination_client::calls::persist;
+use coordination_client::key_file::{self, KeyFile};
 use coordination_client::{Coordination, Error, Refusal};
 use coordination_etcd::Server;
 use shared_registers::cluster::Paths;
@@ -27,6 +28,11 @@ pub(super) async fn check_space(server: &Server, dir: &Path, space: &str) -> Res
             admit(dir, space, client).await?;
             Ok(server.check_space().await?)
         }
+        Err(Error::SpaceKey { .. }) if !has_key_of_client_0(dir) && lacks_key(dir, space) => {
+            let client = server.coordination().client_id();
+            let advice = ask_operator(space, client);
+            Err(bad_input(format!("client {client} lacks the key of the space {space}; {advice}")))
+        }
         checked => Ok(checked?),
     }
 }
@@ -41,19 +47,34 @@ pub(super) async fn catch_up(server: &Server, dir: &Path, space: &str) {
     }
 }
 
+fn has_key_of_client_0(dir: &Path) -> bool {
+    Paths::new(dir).client_keys(ClientId(0)).exists()
+}
+
+/// Whether the folder has never got the space's key. Only a client with a right gets it.
+fn lacks_key(dir: &Path, space: &str) -> bool {
+    let file = KeyFile::load(&key_file::path(&Paths::new(dir), space), space);
+    file.is_ok_and(|file| file.is_none_or(|found| found.key.is_none()))
+}
+
+/// What to run for a front end on a client's machine.
+fn ask_operator(space: &str, client: u32) -> String {
+    let serve = match space {
+        ETCD_SPACE => String::new(),
+        other => format!(" --serve {}", quote(other)),
+    };
+    format!(
+        "in the operator's folder, run `difato client setup MACHINE --etcd{serve}`, or `difato \
+         client export --id {client} --etcd{serve}` and install that here"
+    )
+}
+
 async fn admit(dir: &Path, name: &str, client: u32) -> Result<()> {
     let refuse = |advice: String| {
         Err(bad_input(format!("the space {name} does not admit client {client}; {advice}")))
     };
-    if !Paths::new(dir).client_keys(ClientId(0)).exists() {
-        let serve = match name {
-            ETCD_SPACE => String::new(),
-            other => format!(" --serve {}", quote(other)),
-        };
-        return refuse(format!(
-            "in the operator's folder, run `difato client setup MACHINE --etcd{serve}`, or `difato \
-             client export --id {client} --etcd{serve}` and install that here"
-        ));
+    if !has_key_of_client_0(dir) {
+        return refuse(ask_operator(name, client));
     }
     let operator = Coordination::connect(dir, Some(0))?;
     let space = operator.space_unchecked(name);

@@ -77,7 +77,8 @@ fn launch(properties: &str, read: impl Fn(&Path) -> Result<String>) -> Result<Op
     let get = |name: &'static str| all(name).next().unwrap_or_default();
     let is_in_use = !matches!(get("ActiveState"), "inactive" | "failed")
         || get("UnitFileState").starts_with("enabled");
-    let command = get("ExecStart").split(" ; ").find_map(|part| part.strip_prefix("argv[]="));
+    let command =
+        get("ExecStart").split(" ; ").find_map(|part| Some(part.split_once("argv[]=")?.1));
     let command: Vec<&str> = command.unwrap_or_default().split_whitespace().collect();
     let is_front_end =
         matches!(command[..], [program, "etcd", ..] if Path::new(program).ends_with("difato"));
