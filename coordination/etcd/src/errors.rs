@@ -62,13 +62,14 @@ known! {
     PERMISSION_NOT_GRANTED: FailedPrecondition, "etcdserver: permission is not granted to the role";
     AUTHENTICATION_REQUIRED: FailedPrecondition,
         "authentication is off, and this front end has --require-auth; switch it on with `difato \
-         etcd reset-root --enable-auth`";
+         etcd reset-root --enable-auth --client 0`";
     USERS_ARE_GONE: FailedPrecondition,
         "authentication is off, but this front end has seen it on, as before a restore; switch it \
-         on with `difato etcd reset-root --enable-auth`, or see docs/tasks/etcd-users.md";
+         on with `difato etcd reset-root --enable-auth --client 0`, or see \
+         docs/tasks/etcd-users.md";
     UNGUARDED_PORT: FailedPrecondition,
         "authentication is off, and this port is beyond loopback; switch it on with `difato etcd \
-         reset-root --enable-auth`, or give the front end --allow-anyone";
+         reset-root --enable-auth --client 0`, or give the front end --allow-anyone";
     OLDER_POLICY: FailedPrecondition,
         "the space has older users and roles than this front end has seen; if you have restored or \
          replaced it, restart the front end and check them";
