@@ -128,7 +128,6 @@ impl User {
 fn assert_sentence(said: &CommandOutput, parts: &[&str]) {
     let notes = [
         "etcd's clients do not see",
-        "no new backup holds the old plaintext",
         "; retrying",
         "enough again",
         "cannot order",

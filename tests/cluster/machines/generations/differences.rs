@@ -168,7 +168,7 @@ fn f9_dead_machines_do_not_crowd_an_exposed_key_out_of_the_hosts_items() {
     std::fs::write(paths.dir().join("open-items.json"), json).unwrap();
     fleet.run(&format!("{SAVE}; {FETCH}"));
     assert!(OpenItems::load(&paths).on_hosts.len() > 90);
-    fleet.run("difato client revoke --dir c --ssh 4 --keep-space-keys");
+    fleet.ends_with("difato client revoke --dir c --ssh 4 --keep-space-keys", 1, "has missed b");
     fleet.warns("d", &format!("{DEFAULT_IS_KNOWN} the revoked client 4"));
 }
 
@@ -229,6 +229,8 @@ fn f9_changes_that_have_lost_against_a_colleagues_stay_in_sight() {
     fleet.works("a");
     fleet.mend("c", "the revocation of client 4 was undone");
     fleet.cannot_read("a");
+    // That revocation has replaced the space keys.
+    fleet.run(&format!("{SAVE}; {FETCH}"));
     fleet.mend("d", "the rotation of client 5 was undone");
     fleet.is_over("c", "undone");
 

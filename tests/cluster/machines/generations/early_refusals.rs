@@ -90,9 +90,10 @@ fn f6_a_bad_entry_that_is_in_the_catalog_can_be_removed() {
         0,
         "is in force on all 3 hosts",
     );
-    fleet.run(
-        "difato client setup --dir d e; difato client revoke --dir c --ssh 3 --keep-space-keys",
-    );
+    fleet.run("difato client setup --dir d e");
+    let revoke = "difato client revoke --dir c --ssh 3 --keep-space-keys";
+    let said = fleet.ends_with(revoke, 1, "lacks the key of client 6");
+    assert!(said.contains("version 5 of the client list is in force on all 3 hosts"), "{said}");
     fleet.run(&format!("test ! -e ghost.home; {NO_GHOST}"));
     fleet.works("e");
 }

@@ -272,10 +272,8 @@ fn reach_machines(
     match machines::are_listed(dir) {
         Ok(true) => {}
         Err(why) if changed.iter().any(|id| *id != 0) => return Err(why),
-        Err(why) if matches!(targets, Targets::All) => {
-            return Err(why.context("no client machine has the new list"));
-        }
         // The final check names a mistake in the file.
+        Err(_) if matches!(targets, Targets::All) => return Err(CheckFailed.into()),
         Ok(false) | Err(_) => return Ok(()),
     }
     // A new key that no server knows would stop a machine that works.

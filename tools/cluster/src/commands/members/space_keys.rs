@@ -258,8 +258,8 @@ impl Withdrawal<'_> {
             let (left, finish) = (self.describe(&one), self.finish_advice(&one));
             check.add_failure(format!("{left} ({why}); correct that, and {finish}"));
         }
-        for why in replaced.iter().filter_map(|space| obstacles.failures.get(space)) {
-            check.add_failure(why.clone());
+        for (space, why) in obstacles.failures.iter().filter(|(space, _)| !held.contains(*space)) {
+            check.add_failure(format!("the space {space}: {why}"));
         }
         if !obstacles.exported.is_empty() {
             check.add_failure(self.steps_for_exported(survey, &obstacles.exported));
@@ -364,6 +364,6 @@ pub(crate) fn encrypt(dir: &Path, space: &str, flags: &[&str]) -> Result<()> {
     // The operator must hear of values that did not open.
     lines.clone().filter(|line| line.contains(BREAK_IN)).for_each(output::eprint);
     let why = lines.next_back().map_or(ended.status.to_string(), str::to_owned);
-    ensure!(ended.status.success(), "the space {space}: {why}");
+    ensure!(ended.status.success(), "{why}");
     Ok(())
 }

@@ -144,13 +144,13 @@ fn change_args(args: &ReplaceKeysArgs, with_saved_keys: bool) -> ChangeArgs {
 }
 
 pub(super) fn replace_space_key(args: &ReplaceKeysArgs, space: &str) -> Result<()> {
-    encrypt(&args.dir, space, &["--prepare"])?;
+    encrypt(&args.dir, space, &["--prepare"]).with_context(|| format!("the space {space}"))?;
     save(args)?;
     switch_space_key(args, space)
 }
 
 pub(super) fn switch_space_key(args: &ReplaceKeysArgs, space: &str) -> Result<()> {
-    encrypt(&args.dir, space, &[])?;
+    encrypt(&args.dir, space, &[]).with_context(|| format!("the space {space}"))?;
     say(&format!("The space {space} has a new key."));
     save(args)
 }
