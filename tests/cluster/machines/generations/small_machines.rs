@@ -27,13 +27,13 @@ fn the_set_up_and_a_move_fit_the_smallest_machine() {
     let fleet = Fleet::new();
     fleet.init("--machines $M0,$M1,$M2 --plain");
     fleet.run("difato client export --dir c --id 1 --to app");
-    edit_offer(&fleet, 1, "s/:.*/: 1900 2048/");
+    edit_offer(&fleet, 1, "s/: [0-9]* [0-9]*/: 1900 2048/");
     let said = fleet.change("");
     let mib = settings(&fleet)["capacity_bytes"].as_u64().unwrap() >> 20;
     assert!((128..512).contains(&mib) && said.contains(&format!("{mib}MiB, chosen")), "{said}");
     fleet.run("difato client export --dir c --id 1 --to app; ssh app difato put k v");
 
-    edit_offer(&fleet, 3, "s/:.*/: 600 2048/");
+    edit_offer(&fleet, 3, "s/: [0-9]* [0-9]*/: 600 2048/");
     let said = fleet.try_run("difato cluster change --dir c --yes --machines $M0,$M1,$M3");
     assert!(said.code == Some(0) && said.stderr.contains("3) has 600MiB of memory"), "{said}");
     let advice = "no entries, but may drop old history; to keep the capacity, each server needs";
@@ -41,7 +41,7 @@ fn the_set_up_and_a_move_fit_the_smallest_machine() {
     assert_eq!(capacity_mib(&fleet), 96);
 
     fleet.run("difato settings --dir c --client 0 --capacity 200MiB");
-    edit_offer(&fleet, 4, "s/:.*/: 600 2048/");
+    edit_offer(&fleet, 4, "s/: [0-9]* [0-9]*/: 600 2048/");
     let said = fleet.try_run("difato cluster change --dir c --yes --machines $M0,$M1,$M4");
     assert!(said.code == Some(0) && said.stderr.contains("200MiB needs"), "{said}");
     assert_eq!(capacity_mib(&fleet), 200);
@@ -51,11 +51,11 @@ fn the_set_up_and_a_move_fit_the_smallest_machine() {
 fn a_slightly_smaller_disk_changes_nothing_and_gets_no_warning() {
     let fleet = Fleet::new();
     fleet.init("--machines $M0,$M1,$M2 --plain");
-    edit_offer(&fleet, 1, "s/:.*/: 8192 3072/");
+    edit_offer(&fleet, 1, "s/: [0-9]* [0-9]*/: 8192 3072/");
     fleet.change("");
     let before = capacity_mib(&fleet);
 
-    edit_offer(&fleet, 3, "s/:.*/: 8192 2930/");
+    edit_offer(&fleet, 3, "s/: [0-9]* [0-9]*/: 8192 2930/");
     let said = fleet.try_run("difato cluster change --dir c --yes --machines $M0,$M1,$M3");
     assert!(said.code == Some(0) && !said.stderr.contains("of memory and"), "{said}");
     assert_eq!(capacity_mib(&fleet), before);
@@ -162,7 +162,7 @@ fn the_same_overwrites_crash_guests_under_a_chosen_capacity_that_is_too_large() 
 fn the_set_up_keeps_a_given_capacity_and_warns_of_a_small_host() {
     let fleet = Fleet::new();
     fleet.init("--machines $M0,$M1,$M2 --capacity 1GiB --plain");
-    edit_offer(&fleet, 1, "s/:.*/: 1900 2048/");
+    edit_offer(&fleet, 1, "s/: [0-9]* [0-9]*/: 1900 2048/");
     let said = fleet.try_run("difato cluster change --dir c");
     assert!(said.stdout.contains("is 1024MiB.") && said.stderr.contains("has 1900MiB"), "{said}");
 }

@@ -31,6 +31,7 @@ fn f13_a_machine_gets_a_key_with_its_right_and_no_new_one_without() {
 }
 
 #[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn f14_a_revocation_respects_the_export_of_a_colleague() {
     let fleet = Fleet::with_two_folders();
     fleet.run("difato client export --dir c --id 1 --to app");
