@@ -106,7 +106,7 @@ fn a_restore_finishes_the_upgrade_before_it_visits_a_client_machine() {
     // This notes the level that a front end on the machine would meet.
     fleet.site.hook(
         r#"[ $MACHINE != a ] || [ ! -e $M0.enabled ] ||
-           difato status --dir c </dev/null | grep -c finish-upgrade >>unfinished"#
+           difato status --dir c </dev/null | grep -c "upgrade is unfinished" >>unfinished"#
             .replace("$M0", &fleet.site.machines[0])
             .as_str(),
     );
