@@ -38,7 +38,7 @@ set_up_previous_with_names() {
     install_package app "${servers[@]}"
     # shellcheck disable=SC2016 # the operator's shell expands it
     expect '' operator 'sudo apt install -y --allow-downgrades ./difato.deb
-        difato cluster init c --machines server0,server1,server2 --plain
+        difato cluster init c --machines server0,server1,server2
         for i in 0 1 2; do difato server export --dir c --id $i | ssh server$i sudo difato server install -; done
         difato client export --dir c --id 7 | ssh app sudo -u difato-etcd difato client install --dir /var/lib/difato-etcd -'
     all_active 3

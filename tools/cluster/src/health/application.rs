@@ -95,7 +95,7 @@ pub(crate) fn describe(configured: &str, reports: &[StatusReport]) -> String {
 
 /// The user's application in a cluster that names no program. It takes `f + 1` servers that report
 /// it, or else all that tell a name, as on a server's machine.
-fn own_application(configured: &str, reports: &[StatusReport]) -> Option<String> {
+pub(super) fn own_application(configured: &str, reports: &[StatusReport]) -> Option<String> {
     if ProgramDigest::from_application(configured).is_some() {
         return None;
     }

@@ -14,10 +14,11 @@ use cluster_folder::weak_settings::WeakSettings;
 use coordination::{DEFAULT_SPACE, KeyId, SpaceInfo};
 use coordination_client::Coordination;
 use coordination_client::admin::Who;
-use shared_registers::cluster::{Cluster, Durability};
+use shared_registers::cluster::{Cluster, Durability, ServerSettings};
 use tokio::time::timeout;
 
 use crate::health::access::reported::{self, Reported};
+use crate::health::application::own_application;
 use crate::health::level::{Level, finish_command};
 use crate::health::operator_folder::space_command;
 use crate::health::warnings::Warning;
@@ -50,6 +51,7 @@ impl WeakSetting {
 pub(crate) async fn find(folder: &Folder, reports: &[StatusReport]) -> Result<Vec<WeakSetting>> {
     let dir = folder.paths.dir();
     let mut found = of_cluster(&folder.cluster, dir, reports);
+    found.extend(of_servers(&ServerSettings::load(&folder.paths)?));
     if Level::of(reports).is_some() {
         let service = Coordination::connect(dir, Some(0))?;
         let spaces = service.spaces().await;
@@ -95,7 +97,9 @@ fn of_cluster(cluster: &Cluster, dir: &Path, reports: &[StatusReport]) -> Vec<We
             remedy: change("--durability disk"),
         });
     }
-    if cluster.program().is_some() && !is_on("lease_clock", cluster.lease_clock) {
+    let has_own_program =
+        cluster.program().is_some() || own_application(&cluster.application, reports).is_some();
+    if has_own_program && !is_on("lease_clock", cluster.lease_clock) {
         found.push(WeakSetting {
             name: "lease-clock".to_owned(),
             risk: "the lease clock is off, so your application's deadlines never pass".to_owned(),
@@ -103,6 +107,19 @@ fn of_cluster(cluster: &Cluster, dir: &Path, reports: &[StatusReport]) -> Vec<We
         });
     }
     found
+}
+
+/// The `settings` are those of the folder, which its servers get. No guest reports its host's.
+fn of_servers(settings: &ServerSettings) -> impl Iterator<Item = WeakSetting> {
+    let lines = [
+        ("record_tags", settings.record_tags, "damage from a power failure can go unnoticed"),
+        ("always_sync_first", settings.always_sync_first, "a restart may wait for a lost server"),
+    ];
+    lines.into_iter().filter(|(_, is_on, _)| !is_on).map(|(key, _, risk)| WeakSetting {
+        name: key.to_owned(),
+        risk: format!("server.toml has {key} = false, so {risk}"),
+        remedy: "delete that line here and on each host, and restart one server at a time".into(),
+    })
 }
 
 /// Earlier releases did not note whom `client export` has given keys.

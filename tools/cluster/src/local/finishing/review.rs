@@ -9,6 +9,7 @@ use cluster_folder::weak_settings::WeakSettings;
 
 use super::say;
 use crate::error::bad_input;
+use crate::health::walls::{self, SET_WALL};
 use crate::health::{STATUS_TIMEOUT, weak_settings};
 use crate::session::Operator;
 
@@ -34,6 +35,11 @@ pub(super) async fn list_weak_settings(
     }
     for setting in found.iter().filter(|setting| new.unconfirmed.contains(&setting.name)) {
         say(&format!("* {}", setting.warning(dir)));
+    }
+    // `status` names a missing wall in every cluster, so it needs no note.
+    let enforced = walls::enforced(&folder.paths, reports.len());
+    if let Some(servers) = walls::without_wall(&walls::find(&enforced, &reports)) {
+        say(&format!("* {servers} no wall: {SET_WALL}"));
     }
     match keep.iter().find(|name| !names.contains(*name)) {
         Some(name) => Err(bad_input(format!("--keep {name:?} names no weaker setting"))),
