@@ -188,7 +188,8 @@ fn a_restored_cluster_keeps_its_mode() {
     fs::write(paths.server_toml(), "always_sync_first = false").unwrap();
     let (quick, _) = back_up(&cluster.folder, "quick");
     cluster.kill_all();
-    for (file, always) in [(usual, true), (quick, false)] {
+    // The replaced folder supplies the keys, and its `true` would win over a backup's `false`.
+    for (file, always) in [(quick, false), (usual, true)] {
         restore(&cluster.folder, &[&file]);
         assert_eq!(ServerSettings::load(&paths).unwrap().always_sync_first, always);
     }
