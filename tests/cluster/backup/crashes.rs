@@ -41,10 +41,6 @@ impl Application for Fragile {
     fn restore(&mut self, chunks: &[Bytes]) -> Result<(), Malformed> {
         self.0.restore(chunks)
     }
-
-    fn order_is_public(&self) -> bool {
-        self.0.order_is_public()
-    }
 }
 
 #[test]

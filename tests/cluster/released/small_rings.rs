@@ -172,7 +172,7 @@ fn files_that_may_lack_answered_requests_do_not_count() {
     stop_all(&mut cluster);
     let folder = &cluster.folder;
     run(folder, "for id in 0 1 2; do host $id h$id; done; host 0 twin").done();
-    run(folder, "difato cluster init other; difato restore backup --dir restored").done();
+    run(folder, "difato cluster init other; difato restore backup --dir restored --keys op").done();
 
     let one_of_three = "of 1 of the 3 servers, and it takes 2";
     assert_refuses(folder, "--dir op", "of 0 of the 3 servers");
