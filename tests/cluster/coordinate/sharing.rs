@@ -75,8 +75,11 @@ fn one_key_file_serves_a_whole_machine() {
 
 #[test]
 fn three_hundred_commands_at_once_on_two_machines_all_succeed_and_accuse_nobody() {
-    let cluster = cluster();
-    let clone = machine(&cluster.folder, "clone", &["keys/client-1.key"]);
+    guest_replica::raise_open_files(8192);
+    // In a plain space, each put would first ask about the space, and that may be ordered too.
+    let cluster = builder().clients(2).encrypted().start();
+    let keys = ["keys/client-1.key", "keys/spaces/default.key"];
+    let clone = machine(&cluster.folder, "clone", &keys);
     let shell = Shell::new(&cluster);
     let script = r#"for i in $(seq 150); do
         $DIFATO put a$i v || echo failed >&2 &
