@@ -59,7 +59,8 @@ fn f1_a_higher_version_from_another_folder_revives_no_client() {
 
     // The guests do not know this copy's key of client 0, so only the hosts could tell.
     let export = "difato client export --dir fork --id 5 --spaces default >bundle";
-    fleet.ends_with(&format!("{ALL_LOSE_SSH}; {export}"), 0, "was not compared with the cluster");
+    let said = fleet.ends_with(&format!("{ALL_LOSE_SSH}; {export}"), 1, "nothing was exported");
+    assert!(said.contains("was not compared with the cluster"), "{said}");
 }
 
 #[test]

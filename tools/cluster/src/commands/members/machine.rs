@@ -28,7 +28,7 @@ use crate::health::comparison::own_list;
 use crate::local::fitting::fit_if_due;
 use crate::remote::holders;
 use crate::remote::machines::admission;
-use crate::remote::machines::rights::Rights;
+use crate::remote::machines::rights::{Rights, Stopped};
 use crate::session::runtime;
 use crate::units::name_clients;
 use crate::{catch_up, environment, output, remote};
@@ -140,6 +140,10 @@ fn given_spaces(args: &ExportArgs, paths: &Paths) -> Result<BTreeSet<String>> {
     };
     let rights = match asked {
         Ok(rights) => rights,
+        // Any other failure may pass, or may mean that this folder is outdated.
+        Err(why) if !why.is::<Stopped>() => {
+            return Err(anyhow!("nothing was exported, because {why:#}"));
+        }
         Err(why) if named.is_some() => {
             output::eprint(&format!(
                 "not checked: the rights in the named spaces, because {why:#}"

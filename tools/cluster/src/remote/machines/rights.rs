@@ -1,12 +1,13 @@
 //! Asks the cluster who has a right in which space, because only those clients get its key (F13).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::future::pending;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 use client::admin::StatusError;
 use cluster_folder::Folder;
 use cluster_folder::cluster_text::ClusterText;
@@ -24,6 +25,18 @@ use crate::session::{self, Operator};
 
 /// How long the guests may take to show that the cluster runs at all.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The cause of an error if most servers take no connection.
+#[derive(Debug)]
+pub(crate) struct Stopped;
+
+impl fmt::Display for Stopped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("too few of its servers run")
+    }
+}
+
+impl std::error::Error for Stopped {}
 
 #[derive(Default)]
 pub(crate) struct Rights {
@@ -55,7 +68,7 @@ impl Rights {
         let asked = session::runtime()?.block_on(async {
             tokio::select! {
                 asked = ask_all => asked,
-                () = find_stopped(&folder) => Err(anyhow!("too few of its servers run")),
+                () = find_stopped(&folder) => Err(anyhow::Error::new(Stopped)),
             }
         });
         match asked {
