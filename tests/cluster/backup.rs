@@ -1,6 +1,6 @@
 //! Tests `difato backup` and `difato restore`.
 
-mod crashes;
+pub(crate) mod crashes;
 mod crashing_calls;
 mod outvoted;
 

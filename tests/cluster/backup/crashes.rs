@@ -53,7 +53,7 @@ fn as_a_guest() {
 
 /// Waits until a guest has stored the last checkpoint that is due up to the request `last`.
 /// Otherwise its successor would wait for that snapshot, and never reach the next request.
-pub(super) fn await_stored(cluster: &Cluster, id: u16, last: u64) {
+pub(crate) fn await_stored(cluster: &Cluster, id: u16, last: u64) {
     cluster.await_status(id, "has stored the last checkpoint", |status| {
         let files = files_in(cluster.folder.paths().snapshots(ServerId(id)));
         let manifests = files.iter().filter(|file| path(file).contains("/manifest-"));

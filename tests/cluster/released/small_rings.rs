@@ -17,6 +17,7 @@ use super::{
 };
 use crate::DIFATO;
 use crate::backup::assert_refused;
+use crate::backup::crashes::await_stored;
 use crate::server_run::stop;
 use crate::up::{interrupt, up};
 
@@ -93,6 +94,8 @@ fn a_lying_guest_can_only_withhold_its_snapshot() {
     let put = |key: u8| KeyValue::put(&[key], &[key; 15_000]);
     Caller::new(&cluster.folder, 0).invoke_many((0..=255).map(put));
     cluster.ids().for_each(|id| cluster.await_delivered(id, 256));
+    // The only honest copy must have the snapshot, which a guest stores in the background.
+    await_stored(&cluster, 2, 256);
     stop_all(&mut cluster);
     let folder = &cluster.folder;
     let copy_and_lie = "operator op; host 1 h1; host 2 h2; host 2 liar; rm -r c

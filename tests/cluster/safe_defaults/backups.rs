@@ -142,7 +142,8 @@ fn even_a_host_without_tags_reports_no_backup_that_a_restore_refuses() {
     let host = folder_of_host(&cluster.folder, ServerId(0));
     for target in ["torn", "- >redirected", "- | cat >piped"] {
         let line = format!("set -o pipefail; difato backup --dir c --allow-stale {target}");
-        assert_refused(&script(&host, &line), 1, "no restore would accept");
+        let said = script(&host, &line);
+        assert!(said.code == Some(1) && said.stderr.contains("no restore would accept"), "{said}");
     }
     assert!(!host.beside().join("torn").exists());
 }

@@ -9,13 +9,12 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::thread;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, anyhow};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 use super::archive::Archive;
+use super::decoding::Failure;
 use super::save_with;
-
-const UNUSABLE: &str = "no restore would accept what was written";
 
 impl Archive {
     /// Creates the file with mode 0600. It gets its name only after it has been read back from the
@@ -42,7 +41,7 @@ impl Archive {
             (writer.join().expect("writing a backup does not panic"), checked)
         });
         let bytes = written?;
-        checked.context(UNUSABLE)?;
+        checked.map_err(unusable)?;
         if !output.metadata()?.is_file() {
             return Ok(());
         }
@@ -60,7 +59,18 @@ pub(crate) fn read_back(mut file: &File, start: u64, bytes: u64) -> Result<()> {
     // The bytes must come from the disk, and not from the page cache.
     let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     file.seek(SeekFrom::Start(start))?;
-    Archive::check_stream(file.take(bytes)).context(UNUSABLE)
+    Archive::check_stream(file.take(bytes)).map_err(unusable)
+}
+
+/// The reader's advice to use another copy does not help whoever is making the first one.
+fn unusable(why: anyhow::Error) -> anyhow::Error {
+    if why.is::<Failure>() || why.is::<io::Error>() {
+        return why.context("cannot check what was written");
+    }
+    anyhow!(
+        "no restore would accept what was written, because a record, this disk or the memory is \
+         damaged; make the backup on another host"
+    )
 }
 
 /// Writes to the output, and gives the checker a copy.
