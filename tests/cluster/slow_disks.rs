@@ -170,7 +170,8 @@ fn r10_a_write_takes_one_sync_on_each_server() {
     let count = cluster.folder.beside().join(format!("{HOST}-count"));
     let runtime = runtime();
     let _entered = runtime.enter();
-    let space = Coordination::connect(&cluster.folder.dir, None).unwrap().space_unchecked("etcd");
+    let space =
+        Coordination::connect(&cluster.folder.dir, Some(0)).unwrap().space_unchecked("etcd");
     // A pause of the machine adds syncs, so one series without any is enough.
     until_ok("a series of writes needs no further syncs", || {
         fs::write(&count, "").unwrap();
