@@ -200,7 +200,7 @@ fn where_the_kernel_cannot_lock_no_guest_starts_without_a_flag() {
 
         let demo = || difato(["demo", "--requests", "10"]);
         let said = demo().run();
-        assert!(said.code == Some(2) && said.stderr.contains("`--wall none`"), "{said}");
-        demo().args(["--wall", "none"]).run().done();
+        assert!(said.code == Some(2) && said.stderr.contains("give --no-sandbox"), "{said}");
+        demo().args(["--no-sandbox"]).run().done();
     });
 }

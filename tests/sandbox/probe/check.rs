@@ -83,7 +83,7 @@ fn attempt(actions: &[&str], layers: Option<bool>) -> String {
     let command = [THIS, path(&folder.dir), "0"].map(Into::into).into();
     let mut guest = Launch::new(command, [output.try_clone().unwrap().into(), output.into()]);
     let mut settings = Settings::default();
-    settings.wall = layers.map(|_| Wall::Sandbox);
+    settings.wall = Some(if layers.is_some() { Wall::Sandbox } else { Wall::None });
     (settings.memory, settings.disk) = (Some(1 << 30), Some(1 << 30));
     guest.sandbox = settings.sandbox(&paths, &cluster, me);
     let mut server = Server::new((&paths, &cluster, me), None, guest, None).unwrap();

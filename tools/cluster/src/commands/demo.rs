@@ -91,11 +91,9 @@ async fn demo(args: &DemoArgs, print: Print) -> Result<Value> {
     let defaults = Cluster::new(ClusterId([0; 32]), spec.f, 1, spec.application, Vec::new());
     args.measure.payloads.iter().try_for_each(|shape| shape.check(&defaults))?;
 
-    let break_in = break_in::show(spec.f, args.wall.into(), print).await?;
+    let break_in = break_in::show(spec.f, args.wall(), print).await?;
 
-    // If the kernel has no sandbox, one warning is enough.
-    let wall = if break_in.sandbox { args.wall.into() } else { Wall::None };
-    let mut cluster = TempCluster::start(&Spec { wall, ..spec }).await?;
+    let mut cluster = TempCluster::start(&Spec { wall: args.wall(), ..spec }).await?;
     let config = &cluster.operator.cluster;
     let group = Group::connect(cluster.dir(), config, (SENDER, 1), Meter::of_load())?;
 

@@ -175,8 +175,7 @@ impl Supervisor {
         let can_lock = unwalled < cluster.n() && settings.has_wall();
         if let Some(Err(why)) = can_lock.then(check_kernel) {
             return Err(bad_input(format!(
-                "{why}; to run the guests without a wall, give --no-sandbox to `cluster up`, or \
-                 `--wall none` to `demo` and `bench`"
+                "{why}; to run guests without a wall, give --no-sandbox to `cluster up` or `demo`"
             )));
         }
         this.wall = match &this.machine {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use guest_replica::sandbox::Step;
+use shared_registers::cluster::Wall;
 
 use crate::commands::init::args::{MAX_F, WallName};
 use crate::local::load::args::Measure;
@@ -17,13 +18,22 @@ pub struct DemoArgs {
     pub(crate) f: u16,
     /// How each guest is isolated from its host. Without KVM, `vm` falls back to the emulator.
     #[arg(long, value_enum, default_value_t, conflicts_with = "web")]
-    pub(crate) wall: WallName,
+    wall: WallName,
+    /// Run the guests without a wall, for a kernel that has no sandbox.
+    #[arg(long, conflicts_with = "wall")]
+    no_sandbox: bool,
     /// What is measured.
     #[command(flatten)]
     pub(crate) measure: Measure,
     /// How it is shown.
     #[command(flatten)]
     pub(crate) output: DemoOutput,
+}
+
+impl DemoArgs {
+    pub(crate) fn wall(&self) -> Wall {
+        if self.no_sandbox { Wall::None } else { self.wall.into() }
+    }
 }
 
 /// How `difato demo` shows its cluster.

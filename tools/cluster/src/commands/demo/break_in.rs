@@ -41,7 +41,7 @@ pub(super) struct BreakIn {
     /// The server that the rival's client library named.
     liar: u16,
     wrong_answers: u64,
-    pub(super) sandbox: bool,
+    sandbox: bool,
     /// Why the guest could not read its host's key. `None` if it could.
     key_error: Option<String>,
     passwords: Passwords,
@@ -92,7 +92,7 @@ pub(super) async fn show(f: usize, wall: Wall, print: Print) -> Result<BreakIn> 
     ensure!(key_error.is_some() || !sandbox, "guest {liar} read its host's key in the sandbox");
     let ending = match &key_error {
         Some(error) => format!("It fails: {error}."),
-        None => "It SUCCEEDS, because this machine has no sandbox.\n   \
+        None => "It SUCCEEDS, because the guest runs without a wall.\n   \
                  A real intruder could now take over the whole cluster, and read the clients' \
                  keys here."
             .to_owned(),

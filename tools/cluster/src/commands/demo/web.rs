@@ -45,8 +45,11 @@ struct Shared {
 /// Serves until the future is dropped, which removes the cluster.
 pub(super) async fn serve(args: &DemoArgs) -> Result<()> {
     let site = dashboard::open(&args.output.listen).await?;
-    let cluster =
-        TempCluster::start(&Spec::new(usize::from(args.f), PAUSES_MS.len() as u32)).await?;
+    let cluster = TempCluster::start(&Spec {
+        wall: args.wall(),
+        ..Spec::new(usize::from(args.f), PAUSES_MS.len() as u32)
+    })
+    .await?;
     let traffic = Traffic::start(cluster.dir())?;
     let measured = traffic.clone();
     let latency = Box::new(move || measured.take_slowest());
