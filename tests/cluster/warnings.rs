@@ -77,7 +77,11 @@ fn assert_upgrade_is_named_once(folder: &Folder) {
     assert!(command.starts_with("cluster finish-upgrade --dir "), "{line}");
     run(folder, &format!("{command} --yes")).done();
     let said = run(folder, "status").done();
-    assert!(!said.contains("upgrade"), "{said}");
+    // The test's cluster has weaker settings than the defaults, which `status` now repeats.
+    assert!(
+        said.lines().all(|line| !line.contains("upgrade") || line.contains("--keep")),
+        "{said}"
+    );
 }
 
 #[test]

@@ -17,7 +17,8 @@ impl Fleet {
     /// A folder `c` whose service begins at this level. No server has started.
     fn at_level(level: u32) -> Fleet {
         let fleet = Fleet::new();
-        fleet.init(MACHINES);
+        // Encryption has begun with level 2.
+        fleet.init(&format!("{MACHINES} {}", if level < 2 { "--plain" } else { "" }));
         begin_at_level(&fleet.site.file("c"), level);
         fleet
     }

@@ -80,8 +80,12 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
     if let Some(hint) = health::backups::not_applied(&args.dir, &reports) {
         output::eprint(&hint.to_string());
     }
-    let finish = level::finish_command(&args.dir);
-    let _ =
-        output::print(&format!("Once you are sure that you will not downgrade, run:\n  {finish}"));
+    // Only the coordination service has a level that tells whether that command has run.
+    if level::unfinished(&args.dir, &reports).is_some() || level::Level::of(&reports).is_none() {
+        let finish = level::finish_command(&args.dir);
+        let _ = output::print(&format!(
+            "Once you are sure that you will not downgrade, run:\n  {finish}"
+        ));
+    }
     missed.check("all servers are upgraded, but the upgrade")
 }
