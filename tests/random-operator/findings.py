@@ -20,7 +20,9 @@ MAX_COMMANDS = 12
 
 def printed_commands(status: Result) -> list[str]:
     """Each finding is a line. Its first command is the one that should end it."""
-    commands = re.findall(r"(?m)^.*?`((?:difato|sed) [^`]+)`", status.text)
+    # After `finish-upgrade`, `status` also repeats the weaker settings, which an operator may keep.
+    findings = "\n".join(line for line in status.text.splitlines() if " --keep " not in line)
+    commands = re.findall(r"(?m)^.*?`((?:difato|sed) [^`]+)`", findings)
     return [command for command in commands if command.startswith(ABOUT_ACCESS)]
 
 
