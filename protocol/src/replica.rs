@@ -242,8 +242,7 @@ pub struct Replica {
     left: Option<(Term, Reason)>,
     /// When the last batch was executed.
     executed_at: Micros,
-    /// The highest order number that an executed request to erase has named (S16).
-    erases_through: OrderNumber,
+    erasures: erasing::Erasures,
     /// The counts of events. [`Replica::status`] fills in the other fields, in a copy.
     counters: ReplicaCounters,
 }
@@ -289,7 +288,7 @@ impl Replica {
             deserted: None,
             left: None,
             executed_at: Micros(0),
-            erases_through: OrderNumber(0),
+            erasures: erasing::Erasures::default(),
             counters: ReplicaCounters::default(),
             config,
         }

@@ -29,7 +29,7 @@ use std::sync::{Arc, Weak};
 
 use shared_registers::codec::Malformed;
 use shared_registers::crypto::Digest;
-use shared_registers::ids::{Batch, Micros, Term};
+use shared_registers::ids::{Batch, Micros, OrderNumber, Term};
 use shared_registers::limits::CLAIMS_HELD;
 use shared_registers::record::{Accept, Body, Checkpoint};
 
@@ -405,6 +405,16 @@ impl Replica {
     /// The last stable checkpoint that was read.
     pub fn stable(&self) -> Option<&Checkpoint> {
         self.reader.stable()
+    }
+
+    /// The stable checkpoint, if this replica knows that it covers the order number `order`.
+    pub fn stable_covering(&self, order: OrderNumber) -> Option<&Checkpoint> {
+        self.stable().filter(|_| self.stable_at().is_some_and(|at| at.order >= Some(order)))
+    }
+
+    /// The order number that a stable checkpoint must cover for the last erasure, or 0 (S16).
+    pub fn erases_through(&self) -> OrderNumber {
+        self.erasures.through
     }
 
     /// The last stable checkpoint, for the status.

@@ -8,38 +8,40 @@
 
 use shared_registers::ids::OrderNumber;
 use shared_registers::order::erases_through;
-use shared_registers::record::Checkpoint;
 
-use super::Replica;
 use crate::erasure::forgets_through;
+use crate::history::History;
+use crate::ledger::Ledger;
 use crate::reader::ReadOrder;
 
-impl Replica {
-    /// Heeds a request to forget or to erase, which has just got the order number `number`.
+/// What client 0 has asked to be erased since this replica began.
+#[derive(Default)]
+pub(super) struct Erasures {
+    /// The highest order number that a request to erase has named, or 0.
+    pub(super) through: OrderNumber,
+}
+
+impl Erasures {
+    /// Heeds a request to forget or to erase, which the ledger has just delivered.
     ///
     /// Nothing here may depend on the application, because a backup replays without it.
-    pub(super) fn deliver_erasure(&mut self, order: &ReadOrder, number: OrderNumber) {
+    pub(super) fn on_delivery(
+        &mut self,
+        order: &ReadOrder,
+        ledger: &mut Ledger,
+        history: &mut History,
+    ) {
         if let Some(through) = forgets_through(order.id.client, &order.payload) {
             if !is_broken(Canary::KeepsReplies) {
-                self.ledger.forget_replies(through);
+                ledger.forget_replies(through);
             }
             if !is_broken(Canary::KeepsMessages) {
-                self.history.clear();
+                history.clear();
             }
         } else if let Some(through) = erases_through(order.id.client, &order.payload) {
             // A number in the future would hold up every later erasure.
-            self.erases_through = self.erases_through.max(OrderNumber(through).min(number));
+            self.through = self.through.max(OrderNumber(through).min(ledger.delivered()));
         }
-    }
-
-    /// The highest order number that a request to erase has named since this replica began, or 0.
-    pub fn erases_through(&self) -> OrderNumber {
-        self.erases_through
-    }
-
-    /// The stable checkpoint, if this replica knows that it covers the order number `order`.
-    pub fn stable_covering(&self, order: OrderNumber) -> Option<&Checkpoint> {
-        self.stable().filter(|_| self.stable_at().is_some_and(|at| at.order >= Some(order)))
     }
 }
 
@@ -71,7 +73,6 @@ mod tests {
     use super::*;
     use crate::erasure::forget_payload;
     use crate::history::Kept;
-    use crate::replica::invariants::tests::replica;
 
     thread_local! {
         pub(super) static BROKEN: Cell<Option<Canary>> = const { Cell::new(None) };
@@ -80,21 +81,21 @@ mod tests {
     #[test]
     fn s16_a_snapshot_after_forgetting_has_no_earlier_request_and_no_earlier_reply() {
         fn check() {
-            let mut replica = replica();
+            let (mut ledger, mut history) = (Ledger::new(1), History::new(10, 1000));
             let id = OrderId { client: ClientId(0), session: 1, count: 1 };
             let (digest, value) = (Digest::default(), Bytes::from_static(b"old value"));
-            let (number, time) = replica.ledger.deliver(id, Micros(0)).unwrap();
-            replica.ledger.keep(id.client, digest, value.clone());
-            replica.history.push(Kept { id, digest, time, payload: value.clone() });
-            let copies = |replica: &mut Replica| {
-                let parts = replica.content().parts;
-                parts.iter().filter(|part| part.bodies().contains(&value)).count()
+            let (number, time) = ledger.deliver(id, Micros(0)).unwrap();
+            ledger.keep(id.client, digest, value.clone());
+            history.push(Kept { id, digest, time, payload: value.clone() });
+            let copies = |ledger: &mut Ledger, history: &mut History| {
+                let parts = ledger.parts().into_iter().chain(history.parts());
+                parts.filter(|part| part.bodies().contains(&value)).count()
             };
-            assert_eq!(copies(&mut replica), 2);
+            assert_eq!(copies(&mut ledger, &mut history), 2);
             let payload = forget_payload(number).into();
             let forget = ReadOrder { id, digest, payload, signed: false, shares_proof: false };
-            replica.deliver_erasure(&forget, number.next());
-            assert_eq!(copies(&mut replica), 0);
+            Erasures::default().on_delivery(&forget, &mut ledger, &mut history);
+            assert_eq!(copies(&mut ledger, &mut history), 0);
         }
         check();
         for canary in [Canary::KeepsReplies, Canary::KeepsMessages] {

@@ -59,7 +59,7 @@ pub(super) mod tests {
     use crate::replica::{Config, Input};
 
     /// Server 1 of three. It has read one proposal, and its vote is in flight.
-    pub(in crate::replica) fn replica() -> Replica {
+    fn replica() -> Replica {
         let config = Config {
             me: ServerId(1),
             n: 3,

@@ -185,7 +185,7 @@ impl Replica {
             return;
         }
         let Some((number, time)) = self.ledger.deliver(id, batch.time) else { return };
-        self.deliver_erasure(order, number);
+        self.erasures.on_delivery(order, &mut self.ledger, &mut self.history);
         let message = Delivered { order: number, id, time, payload: &order.payload };
         let lane = self.lane_of(id);
         let mut reply = match lane {
