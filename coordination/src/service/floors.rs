@@ -5,6 +5,8 @@
 //! a tombstone for each deleted name. The table is bounded: its lowest tombstone gives way, and
 //! then counts for all names. A floor that is too high only skips numbers.
 
+mod invariants;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -59,11 +61,6 @@ impl Floors {
                 self.of_all_names = self.of_all_names.max(lowest);
             }
         }
-    }
-
-    pub(super) fn check_invariants(&self) {
-        // The floors are outside the capacity, so only this bound keeps them from growing.
-        assert!(self.by_name.len() <= REMEMBERED_NAMES, "too many deleted names are remembered");
     }
 }
 

@@ -1,5 +1,5 @@
 //! The entry to the service's invariants, for tests, the simulator and the fuzzers. The lists are
-//! in `leases/invariants.rs` and `history/invariants.rs`.
+//! in `leases/invariants.rs`, `history/invariants.rs` and `floors/invariants.rs`.
 
 use super::Service;
 
