@@ -172,12 +172,13 @@ fn g9_after_older_clients_the_status_demands_new_keys_in_every_folder_until_they
 
     // Each space that has kept its key stays in sight, even when that key has been found.
     fleet.run("difato cluster restore-keys --dir rebuilt found.key");
-    for (space, verb) in [("etcd", "encrypt"), ("vault", "delete")] {
+    for (space, verb, consent) in [("etcd", "encrypt", ""), ("vault", "delete", " --yes")] {
         let warning = format!("the key of the space \"{space}\" may be known");
         for dir in ["c", "rebuilt"] {
             assert!(fleet.status_of(dir).contains(&warning), "{dir}: {warning}");
         }
-        fleet.run(printed(&fleet.status_of("rebuilt"), &format!("space {verb} {space}")));
+        let status = fleet.status_of("rebuilt");
+        fleet.run(&format!("{}{consent}", printed(&status, &format!("space {verb} {space}"))));
         until("the warning ends", || !fleet.status_of("rebuilt").contains(&warning));
     }
 }
