@@ -233,14 +233,22 @@ class Watches(Counting):
         self.a = self.b = self.serve(self.space)
         self.root = Caller(self.a)
         watch = {**prefix(b"a/"), "start_revision": 1}
-        for key in b"a/old", b"a/new":
-            self.history.clear()
-            self.write([key])
-            watcher = self.watcher(watch)
-            self.check(watcher, watch)
-            difato("space", "delete", self.space, "--client=0", "--yes")
-            self.assertTrue(watcher.take().canceled)
-            difato("space", "create", self.space, "--client=0", *PLAIN)
+        self.write([b"a/old"])
+        watcher = self.watcher(watch)
+        self.check(watcher, watch)
+        difato("space", "delete", self.space, "--client=0", "--yes")
+        self.assertTrue(watcher.take().canceled)
+        difato("space", "create", self.space, "--client=0", *PLAIN)
+
+        # The new space goes on above the old revisions, and has no history of those.
+        self.history.clear()
+        revision = self.write([b"a/new"])
+        stale = self.watcher(watch)
+        stale.progress()
+        self.assertGreater(stale.ends[0].compact_revision, 1)
+        self.assertEqual(stale.events[0], [])
+        watch["start_revision"] = revision
+        self.check(self.watcher(watch), watch)
 
 
 @only_difato
