@@ -190,6 +190,19 @@ pub fn proposes(body: &[u8], term: Term) -> bool {
     body.first() == Some(&PROPOSE) && body.get(8..16) == Some(&term.0.to_le_bytes())
 }
 
+/// The requests of a well-formed body, which has none unless it is a PROPOSE. Unlike
+/// [`Body::decode`], this allocates nothing.
+pub(crate) fn requests(body: &[u8]) -> impl Iterator<Item = OrderView<'_>> {
+    // They follow a head of 24 bytes, and 10 bytes for each cited position. No cluster has enough
+    // servers to need the upper byte of that count.
+    let encoded = match body {
+        [PROPOSE, _, cited, ..] => body.get(24 + 10 * usize::from(*cited)..),
+        _ => None,
+    };
+    let mut from = Reader::new(encoded.unwrap_or_default());
+    std::iter::from_fn(move || OrderView::decode(&mut from).ok())
+}
+
 impl<'a> Body<'a> {
     /// Reads a body of a cluster of `n` servers: the shape that R1 calls well-formed. There is one
     /// encoding of each body, apart from the mark, and all bytes must be used. An [`ECHO`] is

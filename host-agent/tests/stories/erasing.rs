@@ -64,6 +64,8 @@ fn s16_records_wait_for_a_stable_checkpoint_also_across_a_restart() {
     assert_eq!(erase(&mut world), [true; 3]);
     world.crash(1);
     world.restart_confirmed(1);
+    world.join(1);
+    world.settle();
     checkpoint(&mut world, 1);
     assert_eq!(erase(&mut world), [false; 3]);
 

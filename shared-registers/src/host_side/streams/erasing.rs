@@ -12,8 +12,8 @@
 
 use crate::host_side::HostRegisters;
 use crate::ids::ServerId;
-use crate::order::{OrderView, erases_through};
-use crate::record::{Body, PROPOSE, Record, Stamp};
+use crate::order::erases_through;
+use crate::record::{Record, Stamp, requests};
 use crate::words::{Words, WordsMut};
 
 /// What is to be erased of one stream. All numbers count records from the stream's beginning.
@@ -31,11 +31,8 @@ pub(super) struct Erasure {
 
 impl Erasure {
     pub(super) fn look_for_request(&mut self, record: &Record<'_>) {
-        let asks = |order: &OrderView<'_>| erases_through(order.id.client, order.payload).is_some();
-        if record.body.first() == Some(&PROPOSE)
-            && let Ok(Body::Propose(propose)) = Body::decode(record.body, record.stamp.seen.len())
-            && propose.orders.iter().any(asks)
-        {
+        let mut all = requests(record.body);
+        if all.any(|request| erases_through(request.id.client, request.payload).is_some()) {
             self.request = record.stamp.seq.0;
             self.is_new = true;
         }
@@ -131,6 +128,7 @@ mod tests {
     use crate::layout::Geometry;
     use crate::limits::RegisterLimits;
     use crate::order::ERASE;
+    use crate::record::PROPOSE;
     use crate::words::VecWords;
 
     thread_local! {
@@ -141,9 +139,11 @@ mod tests {
 
     /// Appends the first record of `writer`: a PROPOSE with this request of client 0.
     fn propose(host: &mut Host, writer: u16, payload: &[u8]) {
-        let mut body = vec![PROPOSE, 0, 0, 0];
+        let mut body = vec![PROPOSE, 0, 1, 0];
         body.put_u32(1);
         [0, 1].into_iter().for_each(|term_and_batch| body.put_u64(term_and_batch));
+        // One cited position precedes the request.
+        body.extend([0; 10]);
         body.put_u32(0);
         body.put_u32(payload.len() as u32);
         body.extend([0; 16 + DIGEST_BYTES + MAC_BYTES]);
