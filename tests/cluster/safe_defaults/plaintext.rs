@@ -3,6 +3,7 @@
 use std::fs;
 
 use coordination_client::batch::{Get, Put};
+use coordination_client::key_file::{self, KeyFile};
 use coordination_client::{Batch, Coordination, key};
 use protocol::generation::seal;
 use shared_registers::ids::ServerId;
@@ -116,4 +117,24 @@ fn s16_the_end_of_an_upgrade_erases_what_an_earlier_conversion_has_left() {
     run(folder, "cluster finish-upgrade --yes").done();
     assert!(!is_in_new_backup(folder));
     until("all files are erased", || !holds(&folder.dir, PASSWORD));
+}
+
+#[test]
+fn keys_that_were_saved_before_the_erasure_ended_open_a_blocked_space() {
+    let cluster = Builder::new(DIFATO).application("coordination").start();
+    let (folder, paths) = (&cluster.folder, cluster.folder.paths());
+    run(folder, "space create s --plain --users all --client 0").done();
+    run(folder, &format!("put --space s password {PASSWORD}")).done();
+    run(folder, &format!("{ENCRYPT} --prepare")).done();
+    let saved = folder.beside().join("cluster.keys");
+    run(folder, &format!("cluster save-keys {}", path(&saved))).done();
+    run(folder, ENCRYPT).done();
+
+    // A restore without that key leaves only its id.
+    let file = key_file::path(&paths, "s");
+    let id = KeyFile::load(&file, "s").unwrap().unwrap().id;
+    fs::write(&file, format!("space = \"s\"\nid = \"{id}\"\n")).unwrap();
+    assert_ne!(run(folder, "get --space s password").code, Some(0));
+    run(folder, &format!("cluster restore-keys {}", path(&saved))).done();
+    assert_eq!(run(folder, "get --space s password").done().trim_end(), PASSWORD);
 }

@@ -71,6 +71,12 @@ pub fn run(args: &RestoreKeysArgs) -> Result<()> {
     }
     let spaces = SpaceKeys::read(&Paths::new(&args.dir))?;
     for blocked in spaces.present().filter(|it| it.key.is_none()) {
+        // Keys that were saved during `space encrypt` have the space's new key only as a spare.
+        if spaces.find(&blocked.space, blocked.id).is_some() {
+            let needed = [(blocked.space.clone(), blocked.id)];
+            Folder::lock_as_owner(&args.dir)?.expect_spaces(&needed)?;
+            continue;
+        }
         output::eprint(&format!(
             "{at} still lacks the key {} of the space {:?}; run this again with newer saved keys, \
              or with the file of a client that has it (NAME.next if that client has switched, else \
