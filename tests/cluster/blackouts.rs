@@ -228,8 +228,8 @@ enum Guests {
     Unmarked,
     /// The built-in `log`, on slow disks (Y9).
     MarkedLog,
-    /// A named program, on slow disks (J8).
-    Ledger,
+    /// A named program that allows listeners, on slow disks (J8).
+    Counter,
 }
 
 /// Starts these servers with syncs of 3 ms, so that their hosts send proposals ahead (Y1). Most
@@ -239,8 +239,8 @@ fn slow_up(dir: &Path, boot: &Path, number: u32, guests: Guests, ids: &str) -> R
         LD_PRELOAD=$2/slow.so SLOW_DISK=$2/ \"$0\" host-agent --dir \"$1\" --id $id \
             --supervised-by $$ & \
         setpriv --pdeathsig KILL \"$4\" guest-replica --dir \"$1\" --id $id & done; wait";
-    let ledger = test_program("test-ledger");
-    let guest = if guests == Guests::Ledger { path(&ledger) } else { DIFATO };
+    let counter = test_program("counter");
+    let guest = if guests == Guests::Counter { path(&counter) } else { DIFATO };
     let tools = path(boot.parent().unwrap());
     after_reboot(boot, number, &["sh", "-c", script, DIFATO, path(dir), tools, ids, guest])
 }
@@ -284,8 +284,8 @@ fn blackouts(
         assert_ne!(changed, text);
         fs::write(file, changed).unwrap();
     }
-    if guests == Guests::Ledger {
-        name_program(&Paths::new(dir(&disk)), &test_program("test-ledger"));
+    if guests == Guests::Counter {
+        name_program(&Paths::new(dir(&disk)), &test_program("counter"));
     }
     compile_delays_in(boots.path());
     fs::write(boots.path().join("msync"), "3").unwrap();
@@ -382,13 +382,13 @@ fn with_durability_process_and_one_server_retired_it_costs_the_last_seconds() {
 #[test]
 #[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
 fn j8_a_named_program_loses_no_answered_request_in_a_power_failure_of_all_machines() {
-    blackouts(("disk", true), Guests::Ledger, None, 9060);
+    blackouts(("disk", true), Guests::Counter, None, 9060);
 }
 
 #[test]
 #[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
 fn j8_nor_does_it_if_one_machine_never_boots_again() {
-    blackouts(("disk", true), Guests::Ledger, Some(1), 9062);
+    blackouts(("disk", true), Guests::Counter, Some(1), 9062);
 }
 
 #[test]

@@ -65,14 +65,15 @@ fn the_demo_prints_its_results_as_json() {
 
 #[test]
 #[ignore = "needs namespaces: .ci/run privileged"]
-fn without_a_sandbox_the_demo_warns_and_admits_that_the_key_was_read() {
+fn without_a_sandbox_the_demo_needs_a_flag_and_admits_that_the_key_was_read() {
     // No guest can be locked where /proc belongs to another process namespace.
     let unshare = ["--map-root-user", "--pid", "--fork", "--kill-child"];
     let _permit = Permit::wait();
     let demo = [DIFATO, "demo", "--requests", "10", "--payloads", "0/0"];
-    let said = CommandLine::new("unshare", unshare).args(demo).run();
-    assert_eq!(said.stderr.matches("the guests run without a wall").count(), 1, "{said}");
-    let said = said.done();
+    let command = || CommandLine::new("unshare", unshare).args(demo);
+    let said = command().run();
+    assert!(said.code == Some(2) && said.stderr.contains("give --no-sandbox"), "{said}");
+    let said = command().args(["--no-sandbox"]).run().done();
     assert!(said.contains("key. It SUCCEEDS") && !said.contains("in a sandbox"), "{said}");
 }
 

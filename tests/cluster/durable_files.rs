@@ -66,8 +66,7 @@ fn a_new_cluster_is_there_whole_after_a_power_failure() {
         init(&disk.cluster(), durability, port);
         let left = disk.after_power_failure();
         let (made, found) = (files(&disk.cluster()), files(&left.cluster()));
-        let had = 2 + usize::from(durability == "disk");
-        assert_eq!(made.len(), 3 + 3 + 3 + 4 + 2 + 3 + had, "settings, keys and marks");
+        assert_eq!(made.len(), 2 + 3 + 3 + 4 + 2 + 3, "settings, keys and marks");
         let names = |files: &[(PathBuf, Vec<u8>)]| {
             files.iter().map(|(name, bytes)| (name.clone(), bytes.len())).collect::<Vec<_>>()
         };

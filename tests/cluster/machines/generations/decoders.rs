@@ -174,6 +174,8 @@ fn w9_each_command_decodes_only_behind_the_lock() {
     check("put-back greeting --dir c --backup remote", true, false);
     check("etcd export remote etcd.db --dir c", true, false);
     check("restore local --dir new", true, false);
+    // A backup has no keys, and the restored server needs its own.
+    fleet.run("mkdir -p new/keys; cp -r $M0/keys/* new/keys");
     check("server prepare --dir $M0", true, true);
     // These two run `server switch` and `restore --plan` on the host.
     check("cluster change --dir c --yes", true, true);
