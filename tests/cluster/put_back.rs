@@ -39,11 +39,14 @@ impl Servers {
     }
 
     fn of(programs: [&str; 3]) -> Servers {
+        let builder = Builder::new(DIFATO).application("coordination").encrypted();
+        // A server of the previous release runs only until the upgrade is finished.
+        let builder = if programs == [DIFATO; 3] { builder } else { builder.level(5) };
         let mut servers = Servers {
             _permit: Permit::wait(),
             running: Default::default(),
             programs: programs.map(str::to_owned),
-            folder: Builder::new(DIFATO).application("coordination").encrypted().init(),
+            folder: builder.init(),
         };
         (0..3).for_each(|id| servers.spawn(id));
         (0..3).for_each(|id| await_line(servers.server(id), "is ready"));

@@ -32,6 +32,7 @@ class Machine:
         self.file = folder / "data.db"
         (folder / "keys").mkdir(mode=0o700, parents=True)
         shutil.copy(cluster.folder / f"keys/client-{number}.key", folder / "keys")
+        shutil.copytree(cluster.folder / "keys/spaces", folder / "keys/spaces")
         config = (cluster.folder / "cluster.toml").read_text()
         config = re.sub(r'(?m)(?<=^payload = ")[^"]+', lambda at: self.cable.relay(at[0]), config)
         (folder / "cluster.toml").write_text(config)

@@ -31,7 +31,8 @@ fn an_upgrade_lists_the_old_defaults_of_the_spaces_and_changes_none() {
     let servers = start(folder, [old.as_str(); 3], "");
     run(old, "space create db --client 0");
     run(old, "put k v --space db --client 2");
-    run(old, "chat init ann=1");
+    // That release's program is built without the chat here, so the test makes the chat's log.
+    run(old, "space create chat-log --client 0 --users 0 --drop-oldest");
     drop(servers.map(stop));
 
     let servers = start(folder, [DIFATO; 3], "");
@@ -48,10 +49,10 @@ fn an_upgrade_lists_the_old_defaults_of_the_spaces_and_changes_none() {
         run(client, "put k v --space etcd --client 3");
     }
 
-    run(DIFATO, "chat init");
+    run(DIFATO, "cluster finish-upgrade --keep plain:default,open:etcd");
+    run(DIFATO, "space change chat-log --client 0 --drop-oldest=false");
     run(DIFATO, "space change db --client 0 --read 0,2 --add 0,2 --take 0,2");
     run(DIFATO, "space encrypt db --client 0");
-    run(DIFATO, "cluster finish-upgrade --keep plain:default,open:etcd");
     run(DIFATO, "space create chosen --client 0 --plain --users all");
     assert_eq!(listed(&run(DIFATO, "status")), ["plain:etcd"]);
     assert_eq!(run(old, "get k --space db --client 2"), "v\n");
