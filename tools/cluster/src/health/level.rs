@@ -179,7 +179,9 @@ mod tests {
         let (finished, low, unshared) = ((7_000, 6, 1), (7_000, 4, 0), (7_000, 6, 0));
         assert_eq!(advice([finished, low, finished]), None);
         assert_eq!(advice([low, low, (6_000, 4, 0)]), None);
-        for (server, effect) in [(low, "refuse"), (unshared, "stops the first"), ((7_000, 5, 1), "a secret")] {
+        for (server, effect) in
+            [(low, "refuse"), (unshared, "stops the first"), ((7_000, 5, 1), "a secret")]
+        {
             let said = advice([server, server, finished]).unwrap();
             assert!(said.contains(effect), "{said}");
             assert!(said.ends_with("`difato cluster finish-upgrade --dir c`"), "{said}");
