@@ -69,7 +69,8 @@ fn after_a_kill_of_all(damage: impl Fn(&Folder)) -> Vec<protocol::messages::Stat
     for status in &said {
         assert_eq!(counter(status, "snapshots_restored"), 1, "{status:?}");
         let kept = parts(&cluster.folder, status.id.0);
-        let bytes: u64 = kept.iter().map(|path| path.metadata().unwrap().len()).sum();
+        // The guest runs, so it may have removed a part since the listing.
+        let bytes: u64 = kept.iter().flat_map(fs::metadata).map(|part| part.len()).sum();
         // Parts that snapshots share are stored once.
         let all = 2 * answers.last() * BYTES as u64;
         assert!(bytes > 0 && bytes < all, "{} files, {bytes} bytes", kept.len());
