@@ -105,8 +105,8 @@ pub(crate) fn lacking_space_key_advice(dir: &Path, space: &str) -> String {
     )
 }
 
-/// The command that continues the folder's plan.
-fn change_command(folder: &Folder) -> String {
+/// `difato cluster change`, with the saved keys if the admin key has left the folder for them.
+pub(crate) fn change_command(folder: &Folder) -> String {
     let dir = folder.paths.dir();
     let command = format!("difato cluster change --dir {}", quote_path(dir));
     match folder.saved_keys_path() {

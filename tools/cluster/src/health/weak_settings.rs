@@ -14,13 +14,13 @@ use cluster_folder::weak_settings::WeakSettings;
 use coordination::{DEFAULT_SPACE, KeyId, SpaceInfo};
 use coordination_client::Coordination;
 use coordination_client::admin::Who;
-use shared_registers::cluster::{Cluster, Durability, ServerSettings};
+use shared_registers::cluster::{Durability, ServerSettings};
 use tokio::time::timeout;
 
 use crate::health::access::reported::{self, Reported};
 use crate::health::application::own_application;
 use crate::health::level::{Level, finish_command};
-use crate::health::operator_folder::space_command;
+use crate::health::operator_folder::{change_command, space_command};
 use crate::health::warnings::Warning;
 use crate::health::{STATUS_TIMEOUT, StatusReport};
 
@@ -50,7 +50,7 @@ impl WeakSetting {
 /// All weak settings. For the spaces, this asks the coordination service as client 0.
 pub(crate) async fn find(folder: &Folder, reports: &[StatusReport]) -> Result<Vec<WeakSetting>> {
     let dir = folder.paths.dir();
-    let mut found = of_cluster(&folder.cluster, dir, reports);
+    let mut found = of_cluster(folder, reports);
     found.extend(of_servers(&ServerSettings::load(&folder.paths)?));
     if Level::of(reports).is_some() {
         let service = Coordination::connect(dir, Some(0))?;
@@ -84,8 +84,9 @@ pub(crate) async fn unconfirmed(dir: &Path, reports: &[StatusReport]) -> Vec<War
     })
 }
 
-fn of_cluster(cluster: &Cluster, dir: &Path, reports: &[StatusReport]) -> Vec<WeakSetting> {
-    let change = |flag| format!("run `difato cluster change --dir {} {flag}`", quote_path(dir));
+fn of_cluster(folder: &Folder, reports: &[StatusReport]) -> Vec<WeakSetting> {
+    let cluster = &folder.cluster;
+    let change = |flag| format!("run `{} {flag}`", change_command(folder));
     // An edit of the folder's `cluster.toml` is not in force, so the guests' word comes first.
     let is_on = |name, in_folder| reported::setting(reports, name).map_or(in_folder, |on| on != 0);
     let mut found = Vec::new();
