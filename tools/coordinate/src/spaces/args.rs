@@ -94,8 +94,8 @@ The machines of `difato client setup` get the next key first, so their programs 
 For any other client, give --prepare first, save the keys, and export and install that client.
 Then run the command without it. Writes pause briefly at the end. Entries keep their revisions,
 owners and leases, but the history is dropped. Meanwhile the cluster holds the space twice. If the
-command is interrupted, run it again. Old unencrypted values stay on the servers' disks and in
-backups. For a while, new backups contain them too. See docs/tasks/encryption.md.";
+command is interrupted, run it again. It erases the old unencrypted values on the servers, but
+earlier backups keep them. See docs/tasks/encryption.md.";
 
 const NEW_RIGHTS: &str = "\
 Each right goes to the creator and to the clients that you name for it, as in --users 1-3 or --users
