@@ -77,14 +77,23 @@ new_keys_reach_machines() {
 }
 
 an_upgrade_reaches_machines() {
-    local name before
-    say "an upgrade stops at a front end that does not start, and then goes on in turn"
+    local name before conf=/etc/difato/etcd.conf
+    say "a machine keeps its package and its front end if the new program refuses a setting"
     give_later_package
+    before=$(front_end_on app MainPID; as_root app dpkg-query --show difato)
+    as_root app sh -c "echo ETCD_MAX_TXN_OPS=many >>$conf"
+    expect_failure 'it keeps its packages' operator \
+        'difato client update --dir c app --package difato.deb'
+    [[ $said == *ETCD_MAX_TXN_OPS* ]]
+    [[ $(front_end_on app MainPID; as_root app dpkg-query --show difato) == "$before" ]]
+
+    say "an upgrade stops at a front end that does not start, and then goes on in turn"
     before=$(front_end_on web MainPID)
-    as_root app sh -c 'echo ETCD_MAX_TXN_OPS=many >>/etc/difato/etcd.conf'
+    # Only the start shows that the machine lacks this address.
+    as_root app sed -i 's|.*=many|ETCD_LISTEN_METRICS_URLS=http://10.0.0.99:2381|' $conf
     expect_failure 'the upgrade has missed app (the unit difato-etcd does not start' page Upgrade
-    [[ $said == *ETCD_MAX_TXN_OPS* && $(front_end_on web MainPID) == "$before" ]]
-    as_root app sed -i s/=many/=200/ /etc/difato/etcd.conf
+    [[ $said == *10.0.0.99:2381* && $(front_end_on web MainPID) == "$before" ]]
+    as_root app sed -i s/10.0.0.99/127.0.0.1/ $conf
     run_printed 'client update'
     for name in "${front_ends[@]}"; do
         expect +later as_root "$name" dpkg-query --show difato
