@@ -174,6 +174,38 @@ fn a11_a_front_end_that_has_seen_users_serves_no_restored_space_without_them() {
 }
 
 #[test]
+fn a11_a_front_end_with_a_read_only_folder_serves_no_restored_space_without_users() {
+    // No file mode stops root, so the folder is a read-only mount.
+    let read_only = |dir: &Path, flags: &str| {
+        let script = format!(
+            r#"mount --bind "$1" "$1"; mount -o remount,bind,ro "$1"
+               exec "$0" etcd --listen 0 --client 0 --dir "$1" {flags}"#
+        );
+        let words = ["--map-root-user", "--mount", "sh", "-ec", &script, DIFATO, path(dir)];
+        CommandLine::new("unshare", words)
+    };
+    let mut cluster = cluster_with_secret();
+    let dir = &cluster.folder.dir.clone();
+    let [backup, restored] = ["backup", "restored"].map(|name| cluster.folder.beside().join(name));
+    let front_end = serving(read_only(dir, ""));
+    command(dir, &format!("backup {}", path(&backup))).run().done();
+    enable_auth(dir);
+    drop(front_end);
+    cluster.kill_all();
+    assert!(!dir.join("seen-users.toml").exists());
+
+    command(&restored, &format!("restore {} --keys {}", path(&backup), path(dir))).run().done();
+    let _servers = difato(["cluster", "up", path(&restored)]).spawn();
+    command(&restored, "get --client 0 --space etcd bytes:k").run().done();
+    assert_refused(read_only(&restored, ""), "its cluster was restored");
+    serving(read_only(&restored, "--allow-anyone")).stop(Signal::SIGTERM);
+    // A folder that can be written would have the note, had there been users.
+    serving(command(&restored, "etcd --listen 0")).stop(Signal::SIGTERM);
+    enable_auth(&restored);
+    serving(read_only(&restored, ""));
+}
+
+#[test]
 fn a_front_end_admits_itself_only_to_a_space_whose_rights_nobody_has_chosen() {
     let cluster = cluster_with_secret();
     let dir = &cluster.folder.dir;

@@ -95,10 +95,12 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     cluster_tools::fit::fit_if_due(&dir).await;
     let mut config = Config::load(&dir, args.target.client)?;
     let space = &space_of(args)?;
-    let history = history_id(&Cluster::load(&Paths::new(&dir))?)?;
+    let cluster = Cluster::load(&Paths::new(&dir))?;
+    let history = history_id(&cluster)?;
     let mut users_note = UsersNote::new(&dir, space, &history, args.require_auth);
     access::apply(args, env::var_os(access::ALLOW_ANYONE).as_deref(), &mut settings)?;
     users_note.apply(&mut settings)?;
+    let assumes_users = users_note.assume_users(&cluster, &mut settings);
     settings.front.memory_budget = args.memory_budget.unwrap_or_else(|| machine_memory() / 2);
     settings.front.etcd_version = args.etcd_version.unwrap_or_default();
     settings.ports.allows_plain_http = args.allow_plain_http;
@@ -127,6 +129,10 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
             "--require-auth needs an encrypted space; first run `difato space encrypt {space} \
              --client 0`"
         )));
+    }
+    if has_auth == Some(false) && assumes_users {
+        server.stop().await;
+        return Err(access::refusal_after_restore(space));
     }
     if has_auth == Some(false)
         && let Some(address) = access::open_address(&settings)

@@ -15,6 +15,7 @@ use coordination_etcd::Address;
 use super::args::EtcdArgs;
 use super::settings::Settings;
 use super::sources;
+use super::users_note::MAY_HAVE_HAD_USERS;
 
 /// The variable for `--allow-anyone`. Release 0.7.0 refuses that flag and ignores the variable, so
 /// an operator can set the variable before an upgrade, and keep it in a downgrade.
@@ -53,13 +54,26 @@ pub(super) fn open_address(settings: &Settings) -> Option<&Address> {
 
 /// The error of a start with an [`open_address`].
 pub(super) fn refusal(address: &Address, space: &str) -> Error {
+    bad_input(format!(
+        "anyone who reaches {address} could use all keys of the space {space}; {}, require client \
+         certificates with https:// and --trusted-ca-file, or give --allow-anyone",
+        switch_users_on(space)
+    ))
+}
+
+/// The error of a start without users, if a restore may have removed them unnoticed (A11).
+pub(super) fn refusal_after_restore(space: &str) -> Error {
+    bad_input(format!(
+        "this front end does not serve the space {space} without users, because \
+         {MAY_HAVE_HAD_USERS}; {}, or give --allow-anyone",
+        switch_users_on(space)
+    ))
+}
+
+fn switch_users_on(space: &str) -> String {
     let flag = match space {
         ETCD_SPACE => String::new(),
         other => format!(" --space {}", quote(other)),
     };
-    bad_input(format!(
-        "anyone who reaches {address} could use all keys of the space {space}; switch users on \
-         with `difato etcd reset-root --enable-auth --client 0{flag}`, require client certificates \
-         with https:// and --trusted-ca-file, or give --allow-anyone"
-    ))
+    format!("switch users on with `difato etcd reset-root --enable-auth --client 0{flag}`")
 }

@@ -14,8 +14,8 @@ use clap::{Args, Command, FromArgMatches};
 use cluster_tools::environment;
 use cluster_tools::error::bad_input;
 use coordination_client::{Coordination, Error, Refusal};
+use coordination_etcd::UsersError;
 use coordination_etcd::moving::users_of;
-use coordination_etcd::{Address, UsersError};
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths};
 use tokio::time::timeout;
@@ -41,15 +41,14 @@ pub(super) async fn run(next_settings: Option<&Path>, json: bool) -> Result<()> 
         // The error is made anew, because only a verdict may have the exit code of bad input.
         let failed = |why: anyhow::Error| anyhow!("cannot check the front end of {unit}: {why:#}");
         let Some(args) = arguments(&launch).map_err(failed)? else { continue };
-        if let Some(address) = open_address(&launch, &args).await.map_err(failed)? {
+        if let Some((weakness, cures)) = weakness(&launch, &args).await.map_err(failed)? {
             let place = match &launch.last_file {
                 _ if next_settings.is_some() => "difato_etcd_variables".to_owned(),
                 Some(file) => file.display().to_string(),
                 None => "the unit's environment".to_owned(),
             };
             return Err(bad_input(format!(
-                "{unit} lets anyone use all keys at {address}, which now needs --allow-anyone; \
-                 switch etcd's users on, require client certificates, or give that flag as \
+                "{unit} {weakness}, which now needs --allow-anyone; {cures}, or give that flag as \
                  {ALLOW_ANYONE}=true in {place}, which release 0.7.0 ignores"
             )));
         }
@@ -84,15 +83,24 @@ fn arguments(launch: &Launch) -> Result<Option<EtcdArgs>> {
     Ok(has_folder.then_some(args))
 }
 
-/// The address because of which the front end would not start.
-async fn open_address(launch: &Launch, args: &EtcdArgs) -> Result<Option<Address>> {
+/// What the front end does that would keep it from starting, and the cures besides the flag.
+async fn weakness(launch: &Launch, args: &EtcdArgs) -> Result<Option<(String, &'static str)>> {
     let variables = launch.variables.iter().map(|(name, value)| (name.into(), value.into()));
     let mut settings = Settings::new(&Sources::read(&args.flags.0, variables)?)?;
     access::apply(args, launch.variable(ALLOW_ANYONE).map(AsRef::as_ref), &mut settings)?;
     let (dir, space) = (args.target.dir()?, space_of(args)?);
-    let history = history_id(&Cluster::load(&Paths::new(&dir))?)?;
-    UsersNote::new(&dir, &space, &history, args.require_auth).apply(&mut settings)?;
-    let Some(address) = access::open_address(&settings) else { return Ok(None) };
+    let cluster = Cluster::load(&Paths::new(&dir))?;
+    let users_note = UsersNote::new(&dir, &space, &history_id(&cluster)?, args.require_auth);
+    users_note.apply(&mut settings)?;
+    let found = if let Some(address) = access::open_address(&settings) {
+        let cures = "switch etcd's users on, require client certificates";
+        (format!("lets anyone use all keys at {address}"), cures)
+    } else if users_note.assume_users(&cluster, &mut settings) {
+        let weakness = "serves a restored cluster without users from a read-only folder";
+        (weakness.to_owned(), "switch etcd's users on, let it write to its folder")
+    } else {
+        return Ok(None);
+    };
     let service = Coordination::connect(&dir, args.target.client)?;
     let users = timeout(PATIENCE, users_of(&service.space_unchecked(&space))).await;
     let _ = timeout(UNREACHED_CLOSE, service.close()).await;
@@ -101,6 +109,6 @@ async fn open_address(launch: &Launch, args: &EtcdArgs) -> Result<Option<Address
         Err(UsersError::Cluster(Error::Refused(Refusal::Denied { .. } | Refusal::NoSpace(_)))) => {
             Ok(None)
         }
-        users => Ok((!users?.is_enabled).then(|| address.clone())),
+        users => Ok((!users?.is_enabled).then_some(found)),
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Each front end notes the policy in `seen-users.toml`. That of a listed machine also keeps
 //! `etcd-users.toml`, which the operator's commands pass on to front ends that are new or were down.
+//! One with a read-only folder can note nothing, so in a restored cluster it assumes users.
 
 use std::future::pending;
 use std::path::{Path, PathBuf};
@@ -10,11 +11,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use cluster_folder::Folder;
+use cluster_folder::cluster_text::first_id;
 use cluster_folder::etcd_users::EtcdUsers;
 use cluster_folder::seen_users::{SeenPolicy, SeenUsers};
 use cluster_tools::output;
 use coordination_etcd::Server;
-use shared_registers::cluster::Paths;
+use nix::unistd::{AccessFlags, access};
+use shared_registers::cluster::{Cluster, Paths};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -23,6 +26,10 @@ use super::settings::Settings;
 /// How soon the idle front end of a listed machine learns that another has switched authentication
 /// on, and how soon a note that has failed is written again.
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The reason for [`UsersNote::assume_users`].
+pub(super) const MAY_HAVE_HAD_USERS: &str =
+    "its cluster was restored, and its read-only folder cannot say whether it had users before";
 
 /// The notes of one front end.
 pub(super) struct UsersNote {
@@ -62,6 +69,22 @@ impl UsersNote {
             ));
         }
         Ok(())
+    }
+
+    /// Requires users if a restore may have removed them, and the folder could not have noted that.
+    /// Returns whether it has. Call it after [`Self::apply`].
+    pub(super) fn assume_users(&self, cluster: &Cluster, settings: &mut Settings) -> bool {
+        let Settings { front, ports, notes, .. } = settings;
+        let is_decided =
+            ports.allows_anyone || front.requires_auth || front.auth_enabled_until.is_some();
+        let history: String = self.history.iter().map(|byte| format!("{byte:02x}")).collect();
+        let is_restored = history != first_id(cluster);
+        if is_decided || !is_restored || access(&self.dir, AccessFlags::W_OK).is_ok() {
+            return false;
+        }
+        front.requires_auth = true;
+        notes.push(format!("this front end has --require-auth, because {MAY_HAVE_HAD_USERS}"));
+        true
     }
 
     /// Notes each new policy. Never returns.
@@ -106,8 +129,8 @@ impl UsersNote {
             Ok(()) => self.noted = Some(known),
             Err(why) if std::mem::take(&mut self.reports_failure) => {
                 output::eprint_nonblocking(&format!(
-                    "a restore will not know whether this front end had users: {why:#}; let it \
-                     write to its folder, or give --require-auth"
+                    "this front end cannot note that it has users: {why:#}; let it write to its \
+                     folder, or give --require-auth"
                 ));
             }
             Err(_) => {}
