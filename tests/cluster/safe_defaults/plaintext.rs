@@ -111,7 +111,8 @@ fn s16_the_end_of_an_upgrade_erases_what_an_earlier_conversion_has_left() {
     store_plain_password(folder);
     let said = run(folder, ENCRYPT);
     assert!(said.stderr.contains("until you run `difato cluster finish-upgrade"), "{said}");
-    said.done();
+    assert!(said.code == Some(1) && said.stdout.contains("under key 1-"), "{said}");
+    assert!(run(folder, "space show s --client 0 --json").done().contains(r#""encrypted":true"#));
     assert!(is_in_new_backup(folder));
 
     run(folder, "cluster finish-upgrade --yes").done();

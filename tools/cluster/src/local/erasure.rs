@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use client::{Client, ClientConfig, Fallback};
-use cluster_folder::shell::quote_path;
 use coordination::level::SAFE_DEFAULTS_LEVEL;
 use coordination::{LargeRequest, Reply, Scrub};
 use protocol::erasure::{erase_payload, forget_payload};
@@ -41,18 +40,16 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Erases the old plaintext of the spaces that have been encrypted, and says on stderr where it
 /// still is. The folder must have the key of client 0.
-pub async fn erase_old_values(dir: &Path) -> Result<()> {
+///
+/// Returns false, and erases nothing, below level 6. Guests of release 0.7.0 would keep the replies
+/// that the others forget, and so their states would differ.
+pub async fn erase_old_values(dir: &Path) -> Result<bool> {
     let client = connect(dir)?;
     let reply = client.invoke(LargeRequest::Capacity(None).encode()).await?;
     client.close().await;
     let (_, now) = Reply::decode_with_level(&reply.bytes)?;
     if now.level < SAFE_DEFAULTS_LEVEL {
-        output::eprint(&format!(
-            "the old plaintext stays on the servers, and gets into new backups, until you run \
-             `difato cluster finish-upgrade --dir {}`",
-            quote_path(dir)
-        ));
-        return Ok(());
+        return Ok(false);
     }
     let unconfirmed = erase(&Operator::load_or_derive(dir)?, dir, PATIENCE).await?;
     for server in unconfirmed {
@@ -65,7 +62,7 @@ pub async fn erase_old_values(dir: &Path) -> Result<()> {
         "no new backup holds the old plaintext, but earlier ones do; hosts with daily backups drop \
          theirs within nine days, so delete only your own copies",
     );
-    Ok(())
+    Ok(true)
 }
 
 /// Returns once `f + 1` servers have erased their files, with the ids of those that have not and

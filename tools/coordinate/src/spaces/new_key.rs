@@ -54,6 +54,8 @@ pub(super) struct NewKey<'a> {
     as_json: bool,
     /// The run sets it once the space and the folder have the new key, even if it fails later.
     has_switched: &'a Cell<bool>,
+    /// Whether the service's level was too low for the erasure.
+    keeps_plaintext: Cell<bool>,
 }
 
 impl<'a> NewKey<'a> {
@@ -63,10 +65,29 @@ impl<'a> NewKey<'a> {
         as_json: bool,
         has_switched: &'a Cell<bool>,
     ) -> Self {
-        NewKey { space, paths: Paths::new(dir), as_json, has_switched }
+        let keeps_plaintext = Cell::new(false);
+        NewKey { space, paths: Paths::new(dir), as_json, has_switched, keeps_plaintext }
     }
 
     pub(super) async fn run(
+        &self,
+        from: Option<Source>,
+        only_prepares: bool,
+        force: bool,
+    ) -> Result<()> {
+        self.switch_key(from, only_prepares, force).await?;
+        // This fails last, because the folder and the machines need the new key all the same.
+        if self.keeps_plaintext.get() {
+            bail!(
+                "the space has its new key, but any old plaintext stays on the servers, and gets \
+                 into new backups, until you run `difato cluster finish-upgrade --dir {}`",
+                quote_path(self.paths.dir())
+            );
+        }
+        Ok(())
+    }
+
+    async fn switch_key(
         &self,
         mut from: Option<Source>,
         only_prepares: bool,
@@ -130,9 +151,11 @@ impl<'a> NewKey<'a> {
         // For so long, a client relies on an answer that the space is plain.
         tokio::time::sleep(PLAIN_SPACE_TIME).await;
         let erased = cluster_tools::erase_old_values(self.paths.dir()).await;
-        erased.context(
+        let is_erased = erased.context(
             "the space has its new key, but its old plaintext is not erased; run this again",
-        )
+        )?;
+        self.keeps_plaintext.set(!is_erased);
+        Ok(())
     }
 
     /// The programs of a machine without the next key would fail at the switch.
