@@ -42,12 +42,12 @@ fn builder() -> Builder {
 }
 
 /// Runs commands with one folder. White space separates the arguments of a line.
-struct User {
-    dir: PathBuf,
+pub(crate) struct User {
+    pub(crate) dir: PathBuf,
 }
 
 impl User {
-    fn of(cluster: &Cluster) -> User {
+    pub(crate) fn of(cluster: &Cluster) -> User {
         User { dir: cluster.folder.dir.clone() }
     }
 
@@ -62,7 +62,7 @@ impl User {
     }
 
     /// Such a user, who has installed what `client export` gives with these flags.
-    fn export_to(&self, name: &str, flags: &str) -> User {
+    pub(crate) fn export_to(&self, name: &str, flags: &str) -> User {
         self.script(&format!(
             "difato client export {flags} | difato client install - --dir {name}"
         ))
@@ -70,7 +70,7 @@ impl User {
         self.beside(name)
     }
 
-    fn command(&self, line: &str) -> CommandLine {
+    pub(crate) fn command(&self, line: &str) -> CommandLine {
         difato(line.split_whitespace()).env("DIFATO_DIR", &self.dir)
     }
 
@@ -82,12 +82,12 @@ impl User {
     }
 
     #[track_caller]
-    fn ok(&self, line: &str) -> String {
+    pub(crate) fn ok(&self, line: &str) -> String {
         self.command(line).run().done().trim_end().to_owned()
     }
 
     #[track_caller]
-    fn json(&self, line: &str) -> Value {
+    pub(crate) fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.ok(&format!("{line} --json"))).unwrap()
     }
 
@@ -101,7 +101,7 @@ impl User {
         self.ok("space change etcd --users all --client 0");
     }
 
-    fn key_file(&self, space: &str) -> PathBuf {
+    pub(crate) fn key_file(&self, space: &str) -> PathBuf {
         key_file::path(&Paths::new(&self.dir), space)
     }
 
@@ -115,7 +115,7 @@ impl User {
         text.split_once("\nkey = \"").unwrap().1[..64].to_owned()
     }
 
-    fn connect(&self, client: u32) -> Coordination {
+    pub(crate) fn connect(&self, client: u32) -> Coordination {
         let config = Config::load(&self.dir, Some(client)).unwrap();
         Coordination::with_config(config.default_lease(20 * PATIENCE).deadline(3 * PATIENCE))
             .unwrap()

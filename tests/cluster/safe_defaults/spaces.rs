@@ -2,70 +2,34 @@
 
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use coordination_client::admin::{RightChange, SpaceChange, SpaceOptions, Who};
 use coordination_client::failure::Action;
 use coordination_client::key_file::{self, KeyFile};
-use coordination_client::{Config, Coordination, Error, Refusal, key, secret};
-use serde_json::{Value, json};
+use coordination_client::{Coordination, Error, Refusal, key, secret};
+use serde_json::json;
 use shared_registers::cluster::Paths;
 use testing::processes::clients::runtime;
 use testing::processes::command::CommandLine;
-use testing::processes::{Builder, Cluster, PATIENCE, path, until};
+use testing::processes::{Builder, path, until};
 
+use crate::encryption::User;
 use crate::file_search::holds;
-use crate::{DIFATO, difato, test_program};
+use crate::{DIFATO, test_program};
 
 const PASSWORD: &str = "correct-horse-battery-staple";
 
-/// Runs commands with one folder. White space separates the arguments of a line.
-struct User {
-    dir: PathBuf,
-}
-
 impl User {
-    fn of(cluster: &Cluster) -> User {
-        User { dir: cluster.folder.dir.clone() }
-    }
-
-    fn command(&self, line: &str) -> CommandLine {
-        difato(line.split_whitespace()).env("DIFATO_DIR", &self.dir)
-    }
-
     #[track_caller]
-    fn ok(&self, line: &str) -> String {
-        self.command(line).run().done().trim_end().to_owned()
-    }
-
-    #[track_caller]
-    fn json(&self, line: &str) -> Value {
-        serde_json::from_str(&self.ok(&format!("{line} --json"))).unwrap()
-    }
-
-    #[track_caller]
-    fn fails(&self, line: &str, code: i32, part: &str) {
+    fn exits_with(&self, line: &str, code: i32, part: &str) {
         let said = self.command(line).run();
         assert!(said.code == Some(code) && said.stderr.contains(part), "{line}: {said}");
     }
 
     /// The user of a folder that has only the files of this client.
     fn export(&self, client: u32) -> User {
-        let dir = self.dir.with_file_name(format!("client-{client}"));
-        let script =
-            format!(r#""$0" client export --id {client} | "$0" client install - --dir "$1""#);
-        let shell = CommandLine::new("sh", ["-ec", &script, DIFATO, path(&dir)]);
-        shell.env("DIFATO_DIR", &self.dir).run().done();
-        User { dir }
-    }
-
-    fn connect(&self, client: u32) -> Coordination {
-        let config = Config::load(&self.dir, Some(client)).unwrap();
-        Coordination::with_config(config.deadline(3 * PATIENCE)).unwrap()
-    }
-
-    fn key_file(&self, space: &str) -> PathBuf {
-        key_file::path(&Paths::new(&self.dir), space)
+        self.export_to(&format!("client-{client}"), &format!("--id {client}"))
     }
 
     /// Whether the files that hosts and guests share have this text.
@@ -87,7 +51,7 @@ fn a_new_space_hides_its_values_even_in_a_plain_cluster() {
     assert!(created.code == Some(0) && created.stderr.contains("save-keys"), "{created}");
     operator.ok(&format!("put a-visible-key {PASSWORD} --space db --client 0"));
     // This client has never heard of an encrypted space, and servers store a refused request too.
-    app.fails(&format!("put k {PASSWORD} --space db"), 2, "is missing");
+    app.exits_with(&format!("put k {PASSWORD} --space db"), 2, "is missing");
     runtime().block_on(async {
         let space = operator.connect(0).create_space("made", for_clients([3])).await.unwrap();
         space.put(key!["k"], PASSWORD).await.unwrap();
@@ -106,7 +70,7 @@ fn s4_only_a_folder_with_the_key_of_client_0_makes_a_space_key() {
     let operator = User::of(&cluster);
     operator.ok("settings --creators 3 --client 0");
     let app = operator.export(3);
-    app.fails("space create db", 2, "have the operator run `difato space create db");
+    app.exits_with("space create db", 2, "have the operator run `difato space create db");
     runtime().block_on(async {
         let service = app.connect(3);
         let refused = service.create_space("db", for_clients([3])).await;
@@ -116,7 +80,7 @@ fn s4_only_a_folder_with_the_key_of_client_0_makes_a_space_key() {
         assert!(matches!(again, Err(Error::Refused(Refusal::Exists(_)))));
     });
     assert!(!app.key_file("db").exists());
-    operator.fails("space show db --client 0", 2, "there is no space");
+    operator.exits_with("space show db --client 0", 2, "there is no space");
 }
 
 #[test]
@@ -165,7 +129,7 @@ fn a_client_that_is_added_later_neither_reads_a_new_space_nor_deletes_its_locks(
     runtime().block_on(async {
         let lock = operator.connect(0).space_unchecked("db").lock("leader").await.unwrap();
         for line in ["get k", "delete --all"] {
-            operator.fails(&format!("{line} --space db --client {later}"), 2, "may not use");
+            operator.exits_with(&format!("{line} --space db --client {later}"), 2, "may not use");
         }
         lock.release().await.unwrap();
     });
@@ -189,7 +153,7 @@ fn a_later_put_shows_no_secret_and_no_entry_with_readers_to_others() {
         ("put few new", "--readers"),
         ("put few new --readers all", "--readers"),
     ] {
-        user.fails(&format!("{line} --client 1"), 2, flag);
+        user.exits_with(&format!("{line} --client 1"), 2, flag);
     }
     runtime().block_on(async {
         let space = user.connect(1).space_unchecked("default");
@@ -204,10 +168,10 @@ fn a_later_put_shows_no_secret_and_no_entry_with_readers_to_others() {
     });
     for key in ["k", "few"] {
         assert_eq!(user.ok(&format!("get {key} --client 2")), "old");
-        user.fails(&format!("get {key} --client 3"), 2, "may not read");
+        user.exits_with(&format!("get {key} --client 3"), 2, "may not read");
     }
     user.ok("put k new --secret --readers none --client 1");
-    user.fails("get k --client 2", 2, "may not read");
+    user.exits_with("get k --client 2", 2, "may not read");
     user.ok("delete k --client 1");
     user.ok("put k public --client 1");
     assert_eq!(user.ok("get k --client 3"), "public");
@@ -226,7 +190,7 @@ fn a_change_of_the_size_beside_a_change_of_the_readers_gives_no_right_back() {
         for change in changes {
             change.wait().done();
         }
-        operator.fails("get k --space db --client 2", 2, "the right `read`");
+        operator.exits_with("get k --space db --client 2", 2, "the right `read`");
         assert_eq!(operator.json("space show db --client 0")["bytes"], round << 20);
     }
     // These calls begin together, so each would read the options before the other has written.
@@ -257,7 +221,7 @@ fn a_space_that_is_created_again_repeats_no_token_and_no_revision() {
     operator.ok("space create db --client 0");
     operator.ok("put k new --space db --client 0");
     let overwrite = format!("put k stale --if-revision {stale} --space db --client 0");
-    operator.fails(&overwrite, 1, "nothing was changed");
+    operator.exits_with(&overwrite, 1, "nothing was changed");
     assert!(token() > last);
 }
 
@@ -267,9 +231,9 @@ fn only_an_empty_space_is_deleted_without_a_question(operator: &User) {
     }
     operator.ok("put k v --space full");
     operator.ok("space delete empty --client 0");
-    operator.fails("space delete empty --client 0", 2, "there is no space");
-    operator.fails("space delete full --client 1", 2, "the right `administer`");
-    operator.fails(
+    operator.exits_with("space delete empty --client 0", 2, "there is no space");
+    operator.exits_with("space delete full --client 1", 2, "the right `administer`");
+    operator.exits_with(
         "space delete full --client 0",
         2,
         "--yes to delete the space full with 1 entry",
@@ -286,7 +250,7 @@ fn only_an_empty_space_is_deleted_without_a_question(operator: &User) {
     answer("n");
     assert_eq!(operator.ok("get k --space full"), "v");
     answer("y");
-    operator.fails("get k --space full", 2, "there is no space");
+    operator.exits_with("get k --space full", 2, "there is no space");
 }
 
 #[test]

@@ -4,23 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::pending;
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use client::admin::StatusError;
+use client::{Client, ClientConfig, Fallback};
 use cluster_folder::Folder;
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::machines::{FrontEnd, Machine};
 use coordination::level::SAFE_DEFAULTS_LEVEL;
+use coordination::{Answer, Reply, Request, SpaceInfo};
 use coordination_client::DEFAULT_SPACE;
-use coordination_client::admin::{ETCD_SPACE, Who};
-use serde_json::Value;
-use tokio::process::Command;
+use coordination_client::admin::{ETCD_SPACE, Who, users};
 
 use super::accounts;
 use crate::remote::client::Account;
-use crate::remote::ssh;
 use crate::session::{self, Operator};
 
 /// How long the guests may take to show that the cluster runs at all.
@@ -61,7 +59,9 @@ impl Rights {
         }
         let ask_all = async {
             for client in clients {
-                rights.users.extend(list_spaces(dir, *client).await?);
+                for space in list_spaces(dir, *client).await? {
+                    rights.users.insert(space.name, users(&space.options));
+                }
             }
             anyhow::Ok(())
         };
@@ -82,8 +82,8 @@ impl Rights {
         let first = ClusterText::load(&folder.paths)?.first_settings()?;
         let shares_etcd = first.is_some_and(|first| first.level < SAFE_DEFAULTS_LEVEL);
         let etcd = if shares_etcd { Who::All } else { Who::only([0]) };
-        let users = [(DEFAULT_SPACE.to_owned(), Who::All), (ETCD_SPACE.to_owned(), etcd)];
-        Ok(Rights { users: users.into(), are_first: true })
+        let first = [(DEFAULT_SPACE.to_owned(), Who::All), (ETCD_SPACE.to_owned(), etcd)];
+        Ok(Rights { users: first.into(), are_first: true })
     }
 
     pub(crate) fn has_space(&self, space: &str) -> bool {
@@ -144,46 +144,36 @@ async fn find_stopped(folder: &Folder) {
     pending().await
 }
 
-/// A child asks, because a process can have only one connection as each client, and many callers
-/// are connected already.
-async fn list_spaces(dir: &Path, client: u32) -> Result<Vec<(String, Who)>> {
-    let ended = Command::new("/proc/self/exe")
-        .args(["space", "list", "--json", "--client", &client.to_string(), "--dir"])
-        .arg(dir)
-        .stdin(Stdio::null())
-        .kill_on_drop(true)
-        .output()
-        .await?;
-    if !ended.status.success() {
-        let last = ended.stderr.trim_ascii_end().rsplit(|byte| *byte == b'\n').next();
-        bail!(last.and_then(ssh::one_line).unwrap_or(ended.status.to_string()));
-    }
-    let lines = String::from_utf8_lossy(&ended.stdout);
-    let spaces: Option<Vec<_>> = lines.lines().map(parse_space).collect();
-    spaces.context("`difato space list` has printed something else than spaces")
-}
-
-fn parse_space(line: &str) -> Option<(String, Who)> {
-    let space: Value = serde_json::from_str(line).ok()?;
-    let name = space["name"].as_str()?.to_owned();
-    let mut users = BTreeSet::new();
-    for right in ["read", "add", "take", "administer"] {
-        if space[right] == "all" {
-            return Some((name, Who::All));
+/// Uses the plain client, because the coordination library allows a process only one connection as
+/// each client, and many callers are connected already.
+async fn list_spaces(dir: &Path, id: u32) -> Result<Vec<SpaceInfo>> {
+    let client = Client::connect(ClientConfig::load(dir, id)?.in_lane(Fallback::TakeOver));
+    let mut all: Vec<SpaceInfo> = Vec::new();
+    loop {
+        let after = all.last().map(|space| space.name.clone());
+        let reply = client.invoke(Request::Spaces { after }.encode()).await?;
+        let Answer::Spaces { spaces, more } = Reply::decode(&reply.bytes)?.answer? else {
+            bail!("the service has answered with something else than spaces");
+        };
+        all.extend(spaces);
+        if !more {
+            client.close().await;
+            return Ok(all);
         }
-        users.extend(serde_json::from_value::<Vec<u32>>(space[right].clone()).ok()?);
     }
-    Some((name, Who::Only(users)))
 }
 
 #[cfg(test)]
 mod tests {
+    use coordination::SpaceOptions;
+
     use super::*;
 
     #[test]
     fn f13_a_key_needs_any_right_and_naming_a_space_adds_none() {
-        let line = r#"{"name":"db","read":[1],"add":[2],"take":[],"administer":[3]}"#;
-        let rights = Rights { users: [parse_space(line).unwrap()].into(), are_first: false };
+        let [read, add, administer] = [1, 2, 3].map(|client| Who::only([client]));
+        let options = SpaceOptions { read, add, administer, ..SpaceOptions::open_to(Who::NOBODY) };
+        let rights = Rights { users: [("db".into(), users(&options))].into(), are_first: false };
         let named = ["db".to_owned(), "gone".to_owned()];
         let getting = |named, space| -> Vec<u32> {
             (1..5).filter(|id| rights.gives_key(*id, named, space)).collect()
