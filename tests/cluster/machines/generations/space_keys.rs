@@ -2,6 +2,7 @@
 //! F15). `c` is Ann's folder, and `d` is Bob's.
 
 use super::Fleet;
+use super::team::{FETCH, SAVE};
 
 impl Fleet {
     /// Whether any file of the machine has the key that the space has in the folder `dir`.
@@ -56,4 +57,20 @@ fn f14_a_revocation_respects_the_export_of_a_colleague() {
     // Once it is listed, the machine gets new keys by itself.
     fleet.run("difato client setup --dir d app --id 1; difato client revoke --dir d 5");
     fleet.works("app");
+}
+
+#[test]
+fn f14_a_colleague_and_the_other_machines_go_on_after_a_revocation_has_replaced_the_keys() {
+    let fleet = Fleet::with_two_folders();
+    fleet.run("difato client revoke --dir c 4");
+    assert!(!fleet.has_key("a", "c", "default") && fleet.has_key("b", "c", "default"));
+    fleet.works("b");
+
+    // Bob's folder has only the old keys, until he takes the saved ones.
+    assert_ne!(fleet.try_run("difato get --dir d k").code, Some(0));
+    fleet.run(&format!("{SAVE}; {FETCH}"));
+    assert_eq!(fleet.run("difato get --dir d k"), "v\n");
+    fleet.run("difato client setup --dir d e; difato client revoke --dir d 5");
+    assert!(!fleet.has_key("b", "d", "default"));
+    fleet.works("e");
 }
