@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Revision, SpaceLimits, SpaceOptions};
+use crate::{Revision, SpaceChange, SpaceLimits, SpaceOptions};
 
 /// Which way the data goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,4 +89,6 @@ pub enum MoveStep {
     /// From level 5 on: notes that an operator has made the sender, a member, serve the side that
     /// the outcome has not chosen. Its next `Settled` takes that back.
     Dissent,
+    /// From level 6 on: sets the named options and limits of the space, and keeps the others.
+    ChangeFields(Box<SpaceChange>),
 }

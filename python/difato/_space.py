@@ -6,7 +6,7 @@ import os
 import socket
 from collections.abc import Collection, Iterable
 from functools import partial
-from typing import Any
+from typing import Any, Literal
 
 from . import _native
 from ._arguments import (
@@ -25,7 +25,7 @@ from ._arguments import (
     unsigned,
 )
 from ._batch import BatchResult, Delete, Operation, Put, absent, compare, to_outcome, to_step
-from ._data import Entry, Event, LeaseInfo, SpaceInfo, SpaceOptions, to_event, to_space_info
+from ._data import Entry, Event, LeaseInfo, SpaceInfo, to_event, to_space_info
 from ._handle import Handle, M, Session, operation
 from ._holding import Fence, Lease, Lock
 from ._native import Condition
@@ -233,25 +233,26 @@ class Space(Handle[M]):
         administer: Clients | None = None,
         owner_only: bool | None = None,
         max_bytes: int | None = None,
-        per_client: int | None = None,
+        per_client: int | Literal["default"] | None = None,
         drop_oldest: bool | None = None,
     ) -> None:
-        """Changes the given options, and keeps the others. A right is client ids, or "all"."""
+        """Changes the given options, and keeps the others. A right is client ids, or "all".
+
+        With `per_client="default"`, one client's share is an eighth of the space again.
+        """
         rights = {"read": read, "add": add, "take": take, "administer": administer}
         named: dict[str, object] = {
             "owner_only": owner_only,
             "max_bytes": unsigned("max_bytes", max_bytes),
-            "per_client": unsigned("per_client", per_client),
+            "per_client": None,
             "drop_oldest": drop_oldest,
         }
+        if per_client is not None:
+            share = None if per_client == "default" else unsigned("per_client", per_client)
+            named["per_client"] = (share,)
         for right, clients in rights.items():
             named[right] = None if clients is None else (ids_or_all(right, clients),)
         await self._run(self._native.change(named))
-
-    @operation
-    async def set_options(self, options: SpaceOptions) -> None:
-        """Replaces all options. That can undo another client's change, so prefer `change`."""
-        await self._run(self._native.set_options(options))
 
     @operation
     async def forget(self, revision: int) -> None:

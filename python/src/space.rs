@@ -9,7 +9,7 @@ use crate::call::{Call, Source};
 use crate::error::Result;
 use crate::holding::Holding;
 use crate::queue;
-use crate::reply::{Entry, Event, LeaseInfo, Outcome, SpaceInfo, SpaceOptions, convert_all};
+use crate::reply::{Entry, Event, LeaseInfo, Outcome, SpaceInfo, convert_all};
 use crate::request::{self, Condition, Range, Step, duration};
 use crate::runtime::Owned;
 
@@ -32,7 +32,8 @@ struct NamedOptions {
     administer: Option<Clients>,
     owner_only: Option<bool>,
     max_bytes: Option<u64>,
-    per_client: Option<u64>,
+    /// A tuple with one item: the share, or `None` for the default.
+    per_client: Option<(Option<u64>,)>,
     drop_oldest: Option<bool>,
 }
 
@@ -52,7 +53,7 @@ impl From<NamedOptions> for SpaceChange {
         change.administer = right(named.administer);
         change.owner_only = named.owner_only;
         change.bytes = named.max_bytes;
-        change.per_client = named.per_client.map(Some);
+        change.per_client = named.per_client.map(|(share,)| share);
         change.drop_oldest = named.drop_oldest;
         change
     }
@@ -88,10 +89,6 @@ impl Space {
 
     fn change(&self, named: NamedOptions) -> Result<Call> {
         self.call(|space| async move { space.change(named.into()).await.map(drop) })
-    }
-
-    fn set_options(&self, options: SpaceOptions) -> Result<Call> {
-        self.call(|space| async move { space.set_options(options.into()).await.map(drop) })
     }
 
     fn forget(&self, revision: u64) -> Result<Call> {

@@ -101,7 +101,7 @@ def test_secrets_and_rights(space: Space) -> None:
             admin.space().get_secret("pw")
         with pytest.raises(difato.Exists):
             admin.create_space(space.name)
-        admin.space().set_options(dataclasses.replace(space.info().options, add=[0]))
+        admin.space().change(add=[0])
         with pytest.raises(PermissionError, match="`add`"):
             space.put("k", "v")
         assert space.info() in admin.spaces()
@@ -125,8 +125,10 @@ def test_no_put_lifts_a_secret_or_readers(space: Space) -> None:
 
 def test_a_change_keeps_the_options_that_it_does_not_name(space: Space) -> None:
     with difato.connect(client=0) as admin:
-        admin.space().change(add=[0], take=[], max_bytes=2**20)
+        admin.space().change(add=[0], take=[], max_bytes=2**20, per_client=1000)
         admin.space().change(take="all", owner_only=True)
+        assert space.info().options.per_client == 1000
+        admin.space().change(per_client="default")
         with pytest.raises(difato.InvalidArgument, match="'all'"):
             admin.space().change(read="everybody")  # type: ignore[arg-type]
     assert space.info().options == difato.SpaceOptions(

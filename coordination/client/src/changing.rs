@@ -42,7 +42,8 @@ impl Coordination {
             max_entry_bytes: max_entry_bytes.unwrap_or(present.max_entry_bytes),
         };
         if !self.has_level(SAFE_DEFAULTS_LEVEL).await? {
-            return self.set_settings(wanted.clone()).await.map(|()| wanted);
+            self.request(Request::Settings(Some(wanted.clone()))).await?.answer?;
+            return Ok(wanted);
         }
         Request::Settings(Some(wanted)).validate()?;
         let request = LargeRequest::Configure { creators, max_entry_bytes };
@@ -93,9 +94,8 @@ impl Space {
         Ok([read, add, take].iter().all(|right| right.includes(client)))
     }
 
-    /// Replaces all its options. That undoes what other clients have changed since you read them,
-    /// so prefer [`Self::change`].
-    pub async fn set_options(&self, options: SpaceOptions) -> Result<SpaceInfo> {
+    /// This undoes what other clients have changed since the options were read, so it is private.
+    async fn set_options(&self, options: SpaceOptions) -> Result<SpaceInfo> {
         expect!(self.ask(SpaceRequest::Change(options)).await?, (_, Answer::Space(info)) => info)
     }
 
@@ -119,7 +119,7 @@ impl Space {
             self.set_options(SpaceOptions { bytes, per_client, ..old.clone() }).await?;
         }
         // The limits come before the rights, which may take away the right to set them.
-        self.set_limits(limits).await?;
+        self.ask_large(LargeRequest::Limits(self.name().into(), Some(limits))).await?;
         if new == old { self.info().await } else { self.set_options(new).await }
     }
 }

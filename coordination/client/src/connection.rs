@@ -149,12 +149,6 @@ impl Coordination {
         expect!(reply.answer?, Answer::Settings(all) => all)
     }
 
-    /// Replaces the settings of the service. Only client 0 may.
-    pub async fn set_settings(&self, settings: Settings) -> Result<()> {
-        self.request(Request::Settings(Some(settings))).await?.answer?;
-        Ok(())
-    }
-
     /// Orders any request, also a read. The time of a new lease is raised to the shortest one.
     ///
     /// The service's refusal is in [`Reply::answer`]. A request that fails [`Request::validate`] is

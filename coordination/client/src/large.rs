@@ -5,7 +5,7 @@ use coordination::LargeRequest;
 use crate::space_keys::Pin;
 use crate::switching::Kind;
 use crate::transport::{Payload, Place, Replied};
-use crate::{Answer, Coordination, Key, LeaseId, LimitsInfo, Result, Space, SpaceLimits};
+use crate::{Answer, Coordination, Key, LeaseId, LimitsInfo, Result, Space};
 
 impl Coordination {
     /// Whether this connection takes large replies. Its `cluster.toml` must allow them.
@@ -43,16 +43,9 @@ impl Space {
         self.send(key.iter().map(|key| self.envelope(key)).fold(payload, Payload::within)).await
     }
 
-    /// Its limits.
+    /// Its limits. [`Self::change`] sets them.
     pub async fn limits(&self) -> Result<LimitsInfo> {
         let request = LargeRequest::Limits(self.name().into(), None);
-        expect!(self.ask_large(request).await?, (_, Some(limits)) => limits)
-    }
-
-    /// Replaces all its limits. [`Self::change`] sets single ones.
-    pub async fn set_limits(&self, limits: SpaceLimits) -> Result<LimitsInfo> {
-        limits.validate()?;
-        let request = LargeRequest::Limits(self.name().into(), Some(limits));
         expect!(self.ask_large(request).await?, (_, Some(limits)) => limits)
     }
 

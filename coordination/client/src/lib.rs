@@ -235,6 +235,7 @@ pub mod failure {
 /// What an administrator needs: the rights and limits of spaces, imports, and encryption keys.
 pub mod admin {
     #[doc(inline)]
+    pub use coordination::level::SAFE_DEFAULTS_LEVEL;
     pub use coordination::{
         Compaction, ETCD_SPACE, ImportedChange, ImportedVersion, KeyId, LevelInfo, LimitsInfo,
         RightChange, Settings, SpaceChange, SpaceInfo, SpaceLimits, SpaceOptions, Who,

@@ -165,6 +165,17 @@ impl Service {
                 }
                 self.apply_options((id, name), options);
             }
+            MoveStep::ChangeFields(change) => {
+                let id = space?;
+                let options = change.applied_to(&self.spaces.get(id).options)?;
+                let limits = change.applied_to_limits(self.spaces.get(id).limits());
+                // The limits are checked first, so that either all fields change, or none does.
+                self.check_limits(0, id, limits)?;
+                self.continue_move(caller, name, own, MoveStep::Change(options))?;
+                if change.names_limits() {
+                    self.change_limits(0, id, limits)?;
+                }
+            }
             MoveStep::Limit(limits) => self.change_limits(0, space?, limits)?,
             MoveStep::Clear => {
                 let empty = self.clear_space((space?, name))?;

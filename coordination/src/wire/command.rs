@@ -84,6 +84,7 @@ fn is_known(request: &LargeRequest, client: u32, rules: &Rules) -> bool {
         LargeRequest::Recall { .. } => rules.keeps_receipts,
         LargeRequest::Scrub(_) => rules.knows_scrubs,
         LargeRequest::Move { step: MoveStep::Dissent, .. } => rules.keeps_move_notes,
+        LargeRequest::Move { step: MoveStep::ChangeFields(_), .. } => rules.knows_partial_changes,
         LargeRequest::Move { .. } => rules.knows_moves,
         LargeRequest::Change(..)
         | LargeRequest::Admit { .. }

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-use coordination_client::admin::{ETCD_SPACE, LevelInfo, SpaceOptions};
+use coordination_client::admin::{ETCD_SPACE, LevelInfo, SpaceChange};
 use coordination_client::calls::persist;
 use coordination_client::{Batch, Config, Coordination, Lock, Space};
 use guest_replica::sizing::{Needs, guest_needs};
@@ -59,9 +59,9 @@ impl Service {
         let limits = guest_needs(capacity, &folder.description());
         let this = Service::start(folder, limits);
         // Only the capacity is to refuse writes.
-        let options = this.run(this.space.info()).unwrap().options;
-        let options = SpaceOptions { bytes: 8 << 30, per_client: Some(8 << 30), ..options };
-        this.run(this.space.set_options(options)).unwrap();
+        let mut change = SpaceChange::default();
+        (change.bytes, change.per_client) = (Some(8 << 30), Some(Some(8 << 30)));
+        this.run(this.space.change(change)).unwrap();
         this
     }
 

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::thread;
 
-use coordination_client::admin::SpaceLimits;
+use coordination_client::admin::SpaceChange;
 use coordination_client::batch::{BatchOutcome, Compare, Get, Outcome, Subject, Test};
 use coordination_client::raw::{Answer, SpaceRequest};
 use coordination_client::{Batch, Put, Range, Space, key, secret};
@@ -147,9 +147,9 @@ fn a_comparison_that_only_reads_is_not_repeated_for_a_busy_value() {
     let user = User::of(&cluster);
     user.ok("space create forgetful --users all --client 0");
     runtime().block_on(async {
-        let mut limits = SpaceLimits::default();
-        limits.history_bytes = Some(0);
-        user.connect(0).space_unchecked("forgetful").set_limits(limits).await.unwrap();
+        let mut change = SpaceChange::default();
+        change.history_bytes = Some(Some(0));
+        user.connect(0).space_unchecked("forgetful").change(change).await.unwrap();
     });
     for (name, per_read) in [("default", 2), ("forgetful", 3)] {
         user.ok(&format!("put usage 0 --space {name}"));

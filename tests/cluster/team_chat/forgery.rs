@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coordination_client::admin::SpaceOptions;
+use coordination_client::admin::{RightChange, SpaceChange};
 use coordination_client::{Batch, Coordination, Put, Range, Space, key, pattern, secret};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -26,7 +26,9 @@ pub(super) fn by_hand(
 
 pub(super) fn resize(cluster: &Cluster, space: &str, bytes: u64) {
     by_hand(cluster, (0, space), async |space| {
-        space.set_options(SpaceOptions { bytes, ..space.info().await?.options }).await?;
+        let mut change = SpaceChange::default();
+        change.bytes = Some(bytes);
+        space.change(change).await?;
         Ok(())
     });
 }
@@ -175,13 +177,16 @@ fn catches_up_without_the_history(cluster: &Cluster, reader: &Person) {
     kill(pid, Signal::SIGSTOP).unwrap();
     by_hand(cluster, (0, "chat-log"), async |log| {
         let options = log.info().await?.options;
-        log.set_options(SpaceOptions { take: options.add.clone(), ..options.clone() }).await?;
+        let mut change = SpaceChange::default();
+        change.take = RightChange::Set(options.add);
+        log.change(change.clone()).await?;
         for lease in log.leases().await? {
             // It may have run out meanwhile.
             let _ = log.end_lease(lease.number).await;
         }
         log.delete(Range::Under(key!["gate"])).await?;
-        log.set_options(options).await?;
+        change.take = RightChange::Set(options.take);
+        log.change(change).await?;
         Ok(())
     });
     script(cluster, 3, &String::from_iter((0..40).map(|n| format!("{n}\n")))).done();

@@ -1,6 +1,6 @@
 //! A full log, and how client 0 makes room in it.
 
-use coordination_client::admin::{SpaceOptions, Who};
+use coordination_client::admin::{RightChange, SpaceChange, Who};
 use coordination_client::{Range, key};
 use testing::processes::{Cluster, path};
 
@@ -29,10 +29,11 @@ fn an_older_chat_gets_the_rule_and_a_full_one_goes_on_after_a_trim() {
     chat(&cluster, "--client 2 --topic other").stdin(b"elsewhere\n").run().done();
     // These are the options of release 0.7.0, with a size that leaves no byte free.
     by_hand(&cluster, (0, "chat-log"), async |log| {
-        let info = log.info().await?;
-        let (bytes, per_client) = (info.used_bytes, Some(info.used_bytes));
-        let full = SpaceOptions { bytes, per_client, ..info.options };
-        log.set_options(SpaceOptions { take: Who::NOBODY, drop_oldest: true, ..full }).await?;
+        let used = log.info().await?.used_bytes;
+        let mut change = SpaceChange::default();
+        (change.bytes, change.per_client) = (Some(used), Some(Some(used)));
+        (change.take, change.drop_oldest) = (RightChange::Set(Who::NOBODY), Some(true));
+        log.change(change).await?;
         Ok(())
     });
     let warning = || chat(&cluster, "export general").run().stderr;

@@ -98,8 +98,10 @@ mod secrets {
 
     async fn store(client_0: &Coordination, password: String) -> Result<()> {
         let space = client_0.space("billing").await?;
-        let read = Who::only([0, 4, 5]);
-        space.set_options(SpaceOptions { read, ..space.info().await?.options }).await?;
+        // Release 0.7.0 called `set_options` here. This is the step that the changelog gives.
+        let mut change = SpaceChange::default();
+        change.read = RightChange::Set(Who::only([0, 4, 5]));
+        space.change(change).await?;
         space.put(key!["db-password"], secret(password)).readers(&[4, 5]).await?;
         if let Some(password) = space.get_secret(key!["db-password"]).await? {
             println!("{} bytes", password.expose().len());

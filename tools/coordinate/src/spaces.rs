@@ -181,7 +181,12 @@ async fn create(
     if flags.limits == LimitFlags::default() {
         return Ok((space, level));
     }
-    match space.set_limits(wanted).await {
+    // The options are left out, because naming a right again could undo another's change.
+    let mut limits = SpaceChange::default();
+    limits.max_entry_bytes = named.max_entry_bytes;
+    limits.history_bytes = named.history_bytes;
+    limits.compaction = named.compaction;
+    match space.change(limits).await {
         Ok(_) => Ok((space, level)),
         Err(error) => {
             if service.delete_space(name).await.is_err() {

@@ -63,6 +63,24 @@ fn o8_undoing_keeps_the_rights_that_somebody_has_set_since() {
 }
 
 #[test]
+fn o8_a_step_that_names_fields_gives_no_withdrawn_right_back() {
+    let read = RightChange::Add([0].into());
+    let change = SpaceChange { read, history_bytes: Some(Some(9)), ..Default::default() };
+    let step = MoveStep::ChangeFields(Box::new(change));
+    assert!(Server::handing_back(5).step(0, step.clone()).answer.is_err());
+
+    let mut server = Server::handing_back(6);
+    server.set_by_hand(users(&[1, 2]));
+    assert!(server.step(1, step.clone()).answer.is_err());
+    server.step(0, step).answer.unwrap();
+    let Ok(Answer::Space(info)) = server.ask(SpaceRequest::Show).answer else { panic!() };
+    assert_eq!(info.options, SpaceOptions { read: Who::only([0, 1, 2]), ..users(&[1, 2]) });
+    let id = server.service.spaces.find(DEFAULT_SPACE).unwrap();
+    assert_eq!(server.service.spaces.get(id).limits().history_bytes, Some(9));
+    assert_eq!(server.options_after_undoing(), users(&[1, 2]));
+}
+
+#[test]
 fn o8_undoing_reverts_each_right_that_only_the_move_has_changed() {
     let mut server = Server::handing_back(5);
     server.step(0, MoveStep::Change(users(&[])));

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use atomic_write_file::AtomicWriteFile;
 use clap::ValueEnum;
 use cluster_tools::error::bad_input;
-use coordination_client::admin::{SpaceOptions, Who};
+use coordination_client::admin::{RightChange, SpaceChange, SpaceOptions, Who};
 use coordination_client::raw::MoveOutcome;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -156,6 +156,14 @@ impl Rights {
     pub(super) fn of(options: SpaceOptions) -> Rights {
         let SpaceOptions { read, add, take, administer, .. } = options;
         Rights { read, add, take, administer }
+    }
+
+    /// The change that sets all four rights, and nothing else.
+    pub(super) fn into_change(self) -> SpaceChange {
+        let mut change = SpaceChange::default();
+        [change.read, change.add, change.take, change.administer] =
+            [self.read, self.add, self.take, self.administer].map(RightChange::Set);
+        change
     }
 
     pub(super) fn applied_to(self, options: SpaceOptions) -> SpaceOptions {

@@ -132,8 +132,7 @@ impl Destination {
     /// Servers check rights when they execute a request, so this also refuses the writes that are
     /// under way.
     pub(super) fn admit(&self, rights: Rights) -> Result<()> {
-        let options = rights.applied_to(self.info()?.options);
-        self.runtime.block_on(self.set_options(options))
+        self.runtime.block_on(self.change(rights.into_change()))
     }
 
     /// Takes all rights away, except the operator's to read and to administer.

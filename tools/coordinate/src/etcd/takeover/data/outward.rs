@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use anyhow::{Result, bail};
 use cluster_tools::error::bad_input;
-use coordination_client::admin::Who;
+use coordination_client::admin::{RightChange, SpaceChange};
 use coordination_client::calls::{LeaseId, Position};
 use coordination_client::limits::ETCD_SPACE_BYTES;
 use coordination_client::{Entry, Error, Event, Range, Refusal, Revision, Space};
@@ -106,13 +106,10 @@ pub(crate) fn check_quota(members: &[impl Machine], rehearsal: &Rehearsal) -> Re
 
 /// Lets the operator's client read, and renew all leases.
 pub(super) fn admit_operator(to: &Destination) -> Result<()> {
-    let mut options = to.info()?.options;
-    for right in [&mut options.read, &mut options.add] {
-        if let Who::Only(clients) = right {
-            clients.insert(to.space.coordination().client_id());
-        }
-    }
-    to.runtime.block_on(to.set_options(options))
+    let operator = RightChange::Add([to.space.coordination().client_id()].into());
+    let mut change = SpaceChange::default();
+    (change.read, change.add) = (operator.clone(), operator);
+    to.runtime.block_on(to.change(change))
 }
 
 /// Does the long part of [`export`] while programs write. The operator's client gets rights.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use cluster_tools::capacity;
-use coordination_client::admin::SpaceOptions;
+use coordination_client::admin::SpaceChange;
 use coordination_client::limits::{
     ETCD_SPACE_BYTES, LARGE_ENTRY_BYTES, LEASES_PER_BUNDLE, MAX_SPACE_BYTES,
 };
@@ -25,13 +25,11 @@ pub(crate) fn fit_space(rehearsal: &Rehearsal, to: &Destination) -> Result<()> {
         let quota = rehearsal.wanted.bytes.unwrap_or(ETCD_SPACE_BYTES);
         // A short entry costs more here than in etcd's file, but less than twice as much.
         let bytes = old.bytes.max(quota).max(2 * rehearsal.bytes).min(MAX_SPACE_BYTES);
-        to.set_options(SpaceOptions { bytes, per_client: Some(bytes), ..old.clone() }).await?;
-        let mut limits = space.limits().await?.limits;
-        limits.max_entry_bytes = Some(LARGE_ENTRY_BYTES);
-        if let Some((compaction, _)) = rehearsal.wanted.compaction {
-            limits.compaction = compaction;
-        }
-        to.set_limits(limits).await?;
+        let mut change = SpaceChange::default();
+        (change.bytes, change.per_client) = (Some(bytes), Some(Some(bytes)));
+        change.max_entry_bytes = Some(Some(LARGE_ENTRY_BYTES));
+        change.compaction = rehearsal.wanted.compaction.as_ref().map(|(compaction, _)| *compaction);
+        to.change(change).await?;
         if bytes > old.bytes {
             let level = space.coordination().capacity().await?;
             capacity::make_room(space.coordination(), &to.dir, level, (bytes, None)).await;

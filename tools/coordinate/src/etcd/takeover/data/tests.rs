@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Instant;
 
-use coordination_client::admin::{Compaction, SpaceOptions, Who};
+use coordination_client::admin::{Compaction, SpaceChange};
 use coordination_client::raw::MoveDirection;
 use coordination_client::{Key, Refusal, key};
 use etcd_snapshot::{Change, Version, Writer};
@@ -80,9 +80,7 @@ fn copy_frozen(etcd: &Etcd, to: &Destination) -> Copying {
 }
 
 fn admit(difato: &Difato) {
-    let SpaceOptions { bytes, per_client, .. } = difato.done(difato.to.space.info()).options;
-    let options = SpaceOptions { bytes, per_client, ..SpaceOptions::open_to(Who::only([1])) };
-    difato.done(difato.to.space.set_options(options));
+    difato.done(difato.to.space.change(Rights::only(vec![1]).into_change()));
 }
 
 /// Waits for as long as the lease would last without renewals.
@@ -432,8 +430,9 @@ fn what_does_not_fit_is_refused_before_the_pause() {
     }
     let limits = difato.done(to.space.limits()).limits;
     assert_eq!(limits.compaction, Compaction::Periodic { ms: 300_000 });
-    let small = SpaceOptions { bytes: 1 << 20, ..SpaceOptions::open_to(Who::NOBODY) };
-    difato.done(to.space.set_options(small));
+    let mut small = SpaceChange::default();
+    (small.bytes, small.per_client) = (Some(1 << 20), Some(None));
+    difato.done(to.space.change(small));
     fit_space(&rehearsal, to).unwrap();
     assert_eq!(difato.done(to.space.info()).options.share(), 2 << 30);
 }

@@ -5,7 +5,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use coordination_client::admin::{Import, SpaceLimits, SpaceOptions, Who};
+use coordination_client::admin::{Import, SAFE_DEFAULTS_LEVEL, SpaceChange, SpaceOptions, Who};
 use coordination_client::raw::{MoveDirection, MoveInfo, MoveOutcome, MoveStep};
 use coordination_client::{Revision, Space};
 use tokio::time::timeout;
@@ -90,12 +90,20 @@ impl Destination {
         Ok(())
     }
 
-    pub(in crate::etcd::takeover) async fn set_options(&self, options: SpaceOptions) -> Result<()> {
-        self.step(self.move_id()?, MoveStep::Change(options)).await
-    }
-
-    pub(in crate::etcd::takeover) async fn set_limits(&self, limits: SpaceLimits) -> Result<()> {
-        self.step(self.move_id()?, MoveStep::Limit(limits)).await
+    /// Sets only the named fields, so that a right which somebody withdraws meanwhile stays
+    /// withdrawn. Level 5 has only the steps that replace all fields.
+    pub(in crate::etcd::takeover) async fn change(&self, change: SpaceChange) -> Result<()> {
+        let id = self.move_id()?;
+        if self.space.coordination().capacity().await?.level >= SAFE_DEFAULTS_LEVEL {
+            return self.step(id, MoveStep::ChangeFields(Box::new(change))).await;
+        }
+        let options = change.applied_to(&self.space.info().await?.options)?;
+        self.step(id, MoveStep::Change(options)).await?;
+        if change.names_limits() {
+            let limits = change.applied_to_limits(self.space.limits().await?.limits);
+            self.step(id, MoveStep::Limit(limits)).await?;
+        }
+        Ok(())
     }
 
     /// Drops keys, leases, users and an unfinished import, and waits until their room is free.
