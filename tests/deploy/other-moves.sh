@@ -18,6 +18,54 @@ pause() {
     no_write_is_lost
 }
 
+main_processes() {
+    local name
+    for name in server{0..2} "${members[@]}"; do
+        as_root "$name" systemctl show --property MainPID difato-server difato-etcd
+    done
+}
+
+# Machines with 0.7.0 take over an etcd without users, so their front ends serve anyone, and lack
+# the flag for that. One of them gets the new package by hand.
+an_upgrade_stops_at_an_open_front_end() {
+    local name before verdict='https://0.0.0.0:2379, which now needs --allow-anyone'
+    expect 'etcd serves' operator "$hand_back"
+    expect Disabled root_etcdctl auth disable
+    expect 'writes paused for' operator "./old-$take_over $machines --yes"
+    before=$(main_processes)
+    expect_failure "$verdict" operator 'difato server upgrade --dir c new.deb'
+    echo "   ${said//$'\n'/$'\n'   }"
+    expect_failure "$verdict" operator 'difato client update --dir c --package new.deb'
+    for name in server{0..2} "${members[@]}"; do
+        expect "$(dpkg-deb --field "$package" Version)" as_root "$name" dpkg-query --show difato
+    done
+
+    as_root etcd0 tee /root/new.deb <"$new_package" >/dev/null
+    expect "$verdict" as_root etcd0 dpkg --install /root/new.deb
+    expect_failure "$verdict" as_root etcd0 difato etcd check-access
+    [[ $(main_processes) == "$before" ]]
+    # The check runs as root, and must leave no file that the front end cannot read.
+    [[ -z $(as_root etcd0 find /var/lib/difato-etcd ! -user difato-etcd) ]]
+}
+
+the_variable_lets_the_upgrade_pass() {
+    local name
+    for name in "${members[@]}"; do
+        as_root "$name" sh -c 'echo DIFATO_ALLOW_ANYONE=true >/etc/difato/etcd.conf'
+    done
+    operator 'mv new.deb difato.deb'
+    expect '' page Upgrade
+    expect '' operator 'difato client update --dir c --package difato.deb'
+    for name in "${members[@]}"; do
+        endpoint=https://${addresses[$name]}:2379 expect OK etcdctl put served anyone
+    done
+    expect Enabled etcdctl auth enable
+    for name in "${members[@]}"; do
+        as_root "$name" rm /etc/difato/etcd.conf
+        expect 'Checked 1 front end' as_root "$name" difato etcd check-access
+    done
+}
+
 # The commands and the machines of 0.7.0 and of this release work with each other.
 from_previous() {
     local old_take_over="$login ./old-difato ${take_over#difato } $machines --yes"
@@ -30,9 +78,11 @@ from_previous() {
     while_writing expect 'writes paused for' operator "$hand_back"
     served_by etcd difato-etcd
     while_writing expect 'writes paused for' operator "$login $take_over $machines"
-    operator 'mv new.deb difato.deb'
-    expect '' page Upgrade
-    expect '' operator 'difato client update --dir c --package difato.deb'
+    # The writers log in, which etcd refuses while it has no users.
+    stop_writers
+    an_upgrade_stops_at_an_open_front_end
+    the_variable_lets_the_upgrade_pass
+    resume_writers
     while_writing a_member_vanishes_in_a_hand_back
     expect '' operator 'difato cluster finish-upgrade --dir c --yes'
     while_writing expect 'writes paused for' operator "./old-${hand_back} --yes"
