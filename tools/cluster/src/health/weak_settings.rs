@@ -23,6 +23,7 @@ use crate::health::level::{Level, finish_command};
 use crate::health::operator_folder::{change_command, space_command};
 use crate::health::warnings::Warning;
 use crate::health::{STATUS_TIMEOUT, StatusReport};
+use crate::units::name_clients;
 
 /// The chat's space for messages.
 const CHAT_LOG: &str = "chat-log";
@@ -125,12 +126,13 @@ fn of_servers(settings: &ServerSettings) -> impl Iterator<Item = WeakSetting> {
 
 /// Earlier releases did not note whom `client export` has given keys.
 fn unnoted_exports(folder: &Folder) -> Option<WeakSetting> {
-    let count = presumed_exported(folder).len();
-    (count > 0).then(|| WeakSetting {
+    let ids = presumed_exported(folder);
+    (!ids.is_empty()).then(|| WeakSetting {
         name: "exported".to_owned(),
         risk: format!(
-            "{count} of the clients count as exported by hand, so a revocation cannot replace the \
-             keys of their spaces by itself"
+            "{} may have been exported by hand, so a revocation cannot replace the keys of their \
+             spaces by itself",
+            name_clients(&ids)
         ),
         remedy: format!(
             "run `difato client not-exported --dir {} IDS`, with the ids whose keys have never left \
