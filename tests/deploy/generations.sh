@@ -76,6 +76,8 @@ stop_load() {
 }
 
 start_clients() {
+    # start_load cannot admit its front end, because it also runs with release 0.7.0.
+    expect '' operator 'difato client export --dir c --id 1 --etcd --to app'
     start_load
     start_patroni 0 2379
     await expect f sql 0 'SELECT pg_is_in_recovery()'
