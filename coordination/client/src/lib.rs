@@ -236,6 +236,7 @@ pub mod failure {
 pub mod admin {
     #[doc(inline)]
     pub use coordination::level::SAFE_DEFAULTS_LEVEL;
+    #[doc(inline)]
     pub use coordination::{
         Compaction, ETCD_SPACE, ImportedChange, ImportedVersion, KeyId, LevelInfo, LimitsInfo,
         RightChange, Settings, SpaceChange, SpaceInfo, SpaceLimits, SpaceOptions, Who,
