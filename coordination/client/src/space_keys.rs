@@ -185,7 +185,11 @@ impl SpaceKeys {
         match KeyFile::load(&path, space)? {
             Some(KeyFile { key: None, .. }) => Err(Error::SpaceKey {
                 space: space.to_owned(),
-                why: format!("it is encrypted, and {} lacks its key; {GET_IT}", path.display()),
+                why: format!(
+                    "it is encrypted, and {} lacks its key, which is only for clients with a right \
+                     in that space; {GET_IT}",
+                    path.display()
+                ),
             }),
             None if FIRST_SPACES.contains(&space) => match self.beginning {
                 Beginning::Plain => Ok(None),

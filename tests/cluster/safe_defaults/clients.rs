@@ -79,7 +79,7 @@ fn f13_an_exported_client_gets_neither_etcd_nor_the_keys_of_other_spaces() {
              difato space create foreign --client 0 --users 3
              difato put k password --space etcd --client 0; give 2");
     assert_eq!(desk.opens("app2"), ["default", "own"]);
-    desk.fails("difato get k --space etcd --dir app2", 2, "etcd");
+    desk.fails("difato get k --space etcd --dir app2", 2, "only for clients with a right");
     // Not even the key would help, because the servers refuse the client.
     desk.fails("difato get k --space etcd --client 2", 2, "client 2");
     desk.fails("difato put k mine --space etcd --client 2", 2, "client 2");
@@ -131,7 +131,7 @@ fn f15_the_files_of_a_revoked_client_open_no_new_value() {
              difato space delete deleted --client 0");
     assert_eq!(desk.opens("app2"), ["default", "deleted", "former", "own"]);
     let never_held = desk.key_id("etcd");
-    desk.ok("difato client revoke 2");
+    desk.fails("difato client revoke 2", 0, "has the new keys, so save them");
     assert_eq!(desk.opens("app2"), [""; 0]);
     assert_eq!((desk.ok("difato get k").as_str(), desk.key_id("etcd")), ("v\n", never_held));
     assert!(!desk.ok("difato status").contains("may be known"));
@@ -190,4 +190,32 @@ fn f15_the_old_files_of_a_rotated_client_open_no_new_value() {
     desk.ok("difato client rotate 2");
     assert_eq!(desk.opens("app2"), [""; 0]);
     assert_eq!(desk.ok("give 2; difato get k --dir app2"), "v\n");
+}
+
+#[test]
+fn a11_the_advice_for_the_bundle_of_a_restored_cluster_keeps_the_clients_folder() {
+    let mut cluster = Builder::without_flags(DIFATO).start();
+    let desk = Desk::beside(&cluster.folder);
+    desk.ok("give 2; difato put k v --dir app2; difato backup monday");
+    cluster.kill_all();
+    desk.ok("difato restore monday --dir new --keys c");
+    let _servers = crate::difato(["cluster", "up", path(&desk.dir.join("new"))]).spawn();
+
+    let give = "difato get k --dir new; DIFATO_DIR=new; give 2";
+    let said = desk.fails(give, 2, "copy its cluster.toml into app2");
+    assert!(!said.contains("away"), "{said}");
+    assert_eq!(desk.ok("cp new/cluster.toml app2; difato get k --dir app2"), "v\n");
+    desk.ok("DIFATO_DIR=new; difato space create later --client 0 --users 2
+             give 2; difato put k v --space later --dir app2");
+}
+
+#[test]
+fn a11_the_advice_to_replace_a_clients_folder_names_its_note_of_users() {
+    let new = Builder::without_flags(DIFATO).init();
+    let desk = Desk::beside(&new);
+    desk.ok("cp -a c other; difato client add; give 2; difato client add --dir other");
+    let give = "DIFATO_DIR=other; give 2";
+    assert!(!desk.fails(give, 2, "move app2 away").contains("seen-users.toml"));
+    desk.ok("touch app2/seen-users.toml");
+    desk.fails(give, 2, "copy its seen-users.toml into the new folder");
 }

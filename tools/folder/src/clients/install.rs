@@ -22,6 +22,7 @@ use crate::files::cannot_replace;
 use crate::folder::write_toml;
 use crate::hidden::Hidden;
 use crate::replace::move_into_place;
+use crate::seen_users::SeenUsers;
 use crate::space_keys::SpaceKeys;
 use crate::steps::{sync, sync_all};
 use crate::{Folder, LockedFolder, kept, new_folder};
@@ -97,6 +98,15 @@ pub(super) fn update(
                  was not changed; export it again"
             )));
         }
+        // `difato restore` signs nothing, so this may be a rehearsal. A fresh folder is no way out,
+        // because it would forget that its front end has seen users (A11).
+        if restores {
+            return Err(bad_input(format!(
+                "the bundle is of a cluster that `difato restore` has made, so {at} was not \
+                 changed; if that cluster replaces the old one, copy its cluster.toml into {at}, \
+                 and install the bundle again"
+            )));
+        }
         return Err(bad_input(format!(
             "{at} belongs to another cluster and was not changed; move it away, or name another \
              folder with --dir"
@@ -112,8 +122,8 @@ pub(super) fn update(
     let is_older = offered_list.version < own_list.version;
     if is_older && !is_confirmed_restore {
         let advice = match is_later {
-            true => "if a restore has lost the newer ones, move that folder away, and keep it",
-            false => "export it again",
+            true => format!("if a restore has lost the newer ones, {}", move_away_advice(paths)),
+            false => "export it again".to_owned(),
         };
         return Err(bad_input(format!(
             "the bundle is older than the keys in {at}, which were not changed; {advice}"
@@ -123,7 +133,8 @@ pub(super) fn update(
         return Err(bad_input(format!(
             "the bundle lacks changes of clients that {at} knows, so that folder was not changed; \
              export it again from a folder that is up to date, or if those changes were undone, \
-             move {at} away, and keep it"
+             {}",
+            move_away_advice(paths)
         )));
     }
     let offered = SpaceKeys::read(&new)?;
@@ -162,6 +173,16 @@ pub(super) fn update(
         .and_then(|()| sync(paths.dir()))
         .map_err(cannot)?;
     kept::update(paths).map(|()| true)
+}
+
+/// The advice to begin a new folder for the same cluster. Without the old folder's note, its front
+/// end would serve a restored space that has no users (A11).
+fn move_away_advice(paths: &Paths) -> String {
+    let advice = format!("move {} away, and keep it", paths.dir().display());
+    if !SeenUsers::path(paths).exists() {
+        return advice;
+    }
+    advice + "; copy its seen-users.toml into the new folder before a front end starts there"
 }
 
 /// Whether `cluster` comes from a backup of the cluster of this clients' folder.

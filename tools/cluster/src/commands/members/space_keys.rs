@@ -25,7 +25,7 @@ use shared_registers::cluster::Paths;
 use crate::error::BREAK_IN;
 use crate::final_check::{FinalCheck, IS_A_STEP};
 use crate::health::comparison::own_list;
-use crate::health::operator_folder::space_command;
+use crate::health::operator_folder::{save_keys_command, space_command};
 use crate::remote::machines::rights::Rights;
 use crate::remote::machines::{self, Visit};
 use crate::remote::{holders, open_items, ssh};
@@ -251,6 +251,15 @@ impl Withdrawal<'_> {
         if !replaced.is_empty() {
             let (spaces, holder) = (name(&replaced), self.holder());
             check.add_checked(format!("{holder} cannot open new values of {spaces}"));
+            // A copy of the keys that was made by hand opens no new backup. The command's usual
+            // reminder covers only a folder whose keys have been saved.
+            if survey.folder.saved_keys_path().is_none() {
+                output::eprint(&format!(
+                    "no backup and no earlier copy of this folder has the new keys, so save them \
+                     with `{}`",
+                    save_keys_command(self.dir)
+                ));
+            }
         }
         for space in held.iter().filter(|space| !obstacles.exported.contains_key(*space)) {
             let one = BTreeSet::from([space.clone()]);
