@@ -10,7 +10,8 @@ set_up_old_counter() {
     install_package app
     give_operator "${DIFATO_PREVIOUS_COUNTER:?names the example counter of that release}" counter
     expect '' operator 'chmod +x counter
-        difato cluster init c --machines 10.0.0.1,10.0.0.2,10.0.0.3 --guest counter
+        difato cluster init c --machines 10.0.0.1,10.0.0.2,10.0.0.3 --guest counter \
+            --durability process
         difato cluster change --dir c --package difato.deb
         difato cluster save-keys --dir c cluster.keys
         difato client export --dir c --id 1 | ssh app difato client install -'
@@ -57,6 +58,16 @@ previous-program() {
     names_program "$DIFATO_PREVIOUS_COUNTER"
     still_adds "server upgrade"
     expect 'The upgrade is finished.' page 'Finish the upgrade'
+    lists_as_weaker durability lease-clock
+
+    say "the printed commands mend the weaker settings, under load"
+    mend durability
+    still_adds "the durability disk"
+    status_lists_as_weaker lease-clock
+    mend lease-clock
+    still_adds "the lease clock"
+    status_lists_as_weaker
+    names_program "$DIFATO_PREVIOUS_COUNTER"
 
     say "the cluster changes to the rebuilt program"
     give_operator "${DIFATO_COUNTER:?names the example counter}" counter
