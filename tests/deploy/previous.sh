@@ -114,6 +114,7 @@ set_up_previous() {
     expect 'serves the etcd API' operator \
         'difato client setup --dir c 10.0.0.8 --package difato.deb --etcd'
     add_etcd_setting server3 ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379
+    add_etcd_setting server3 DAEMON_ARGS=--allow-plain-http
     as_root server3 systemctl restart difato-etcd
     has_daily_backups "${servers[@]}"
     expect 'all that a restore needs' operator 'difato cluster save-keys --dir c cluster.keys
@@ -162,7 +163,7 @@ nobody_is_locked_out() {
     have_package "$DIFATO_PREVIOUS_DEB" app
     for id in 1 2; do
         expect hello old_client $id get greeting
-        expect yes old_client $id get --space etcd anyone
+        expect yes old_client $id get --space etcd bytes:anyone
         expect old old_client $id get --space db row
         expect '' old_client $id put --space db "by-$id" written
     done
@@ -240,6 +241,7 @@ previous-ansible() {
     all_active 3
     operator 'difato put --dir c greeting hello' >/dev/null
     add_front_end_variable 'ETCD_LISTEN_CLIENT_URLS: "http://0.0.0.0:2379"'
+    add_front_end_variable 'DAEMON_ARGS: --allow-plain-http'
     expect 'PLAY RECAP' play --limit app
     upgrade_operator
     expect_failure 'has not finished its last upgrade' play
@@ -260,9 +262,9 @@ previous-ansible() {
     say "the upgrade is finished, and the role has changed no right"
     expect 'The upgrade is finished.' page 'Finish the upgrade'
     lists_as_weaker plain:default open:etcd plain:etcd
-    expect yes operator './old-difato get --dir c --client 3 --space etcd anyone'
+    expect yes operator './old-difato get --dir c --client 3 --space etcd bytes:anyone'
     mend open:etcd 0,7
-    expect_failure '' operator './old-difato get --dir c --client 3 --space etcd anyone'
+    expect_failure '' operator './old-difato get --dir c --client 3 --space etcd bytes:anyone'
     mend plain:etcd '' --prepare
     expect 'PLAY RECAP' play --limit app
     mend plain:etcd
