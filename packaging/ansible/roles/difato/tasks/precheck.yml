@@ -47,16 +47,21 @@
           changed_when: false
 
         # The role difato_etcd replaces etcd.conf, so the check gets the settings that it will write.
+        # They are read first, because the check may end without reading them, and Ansible fails
+        # if it cannot write all input. Without any input, `cat` would wait at ssh's terminal.
         - name: Check that the new release will read the machine's files, and start its front end
           environment:
             NEXT_ETCD_CONF: "{{ '/dev/stdin' if difato_etcd_client is defined else '' }}"
           ansible.builtin.shell:
             stdin: >-
               {{ lookup('ansible.builtin.template', role_path ~ '/../difato_etcd/templates/etcd.conf.j2')
-                 if difato_etcd_client is defined else '' }}
+                 if difato_etcd_client is defined else '# No front end.' }}
             cmd: |
+              settings=$(cat)
               sh -c {{ lookup('ansible.builtin.file', 'check-files.sh') | quote }} sh 1 \
-                  {{ difato_server_deb }} {{ difato_unit_dirs | join(' ') }}
+                  {{ difato_server_deb }} {{ difato_unit_dirs | join(' ') }} <<END
+              $settings
+              END
           when: difato_comparison is changed # noqa: no-handler
           changed_when: false
 
