@@ -28,7 +28,7 @@ main_processes() {
 # Machines with 0.7.0 take over an etcd without users, so their front ends serve anyone, and lack
 # the flag for that. One of them gets the new package by hand.
 an_upgrade_stops_at_an_open_front_end() {
-    local name before verdict='https://0.0.0.0:2379, which now needs --allow-anyone'
+    local name before verdict='https://[::]:2379, which now needs --allow-anyone'
     expect 'etcd serves' operator "$hand_back"
     expect Disabled root_etcdctl auth disable
     expect 'writes paused for' operator "./old-$take_over $machines --yes"
