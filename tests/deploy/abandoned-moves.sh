@@ -3,6 +3,8 @@
 # directions, and etcd's machines settle the move by themselves. It uses interrupted-moves.sh.
 # shellcheck disable=SC2154 # from-patroni sets the variables
 
+record_file=/var/lib/difato-take-over/record.json
+
 has_settled() { ! as_root "$1" systemctl is-enabled difato-etcd-settle; }
 
 # usage: settled_for UNIT OTHER   As served_by. It also prints how long that has taken.
@@ -74,16 +76,20 @@ an_unknown_outcome_is_not_guessed() {
     settled_for etcd difato-etcd
 }
 
-# The run ends without a record of its commit, because a folder is in the way of that file.
+# usage: pin_record MEMBER   The member cannot replace its record, which is now a mount point.
+pin_record() { as_root "$1" mount --bind $record_file $record_file; }
+unpin_record() { as_root "$1" umount --lazy $record_file; }
+
+# The run ends without a record of its commit.
 a_committed_take_over_is_finished() {
-    local name next=/var/lib/difato-take-over/record.next
+    local name
     signal_at committing STOP "$take_over $machines"
-    for name in "${members[@]}"; do as_root "$name" mkdir $next; done
+    for name in "${members[@]}"; do pin_record "$name"; done
     signal_move CONT
     move_ends_with 'has not learnt the outcome'
     for name in "${members[@]}"; do
-        expect '"taking"' as_root "$name" cat /var/lib/difato-take-over/record.json
-        as_root "$name" rmdir $next
+        expect '"taking"' as_root "$name" cat $record_file
+        unpin_record "$name"
     done
     settled_for difato-etcd etcd
     status_says 'run it once more'

@@ -10,10 +10,10 @@ on_servers() {
 
 # usage: cut_off_two add|del   They cannot write their record, and do not reach the cluster.
 cut_off_two() {
-    local name next=/var/lib/difato-take-over/record.next
+    local name
     for name in etcd1 etcd2; do
         nsenter --net --target "$(init_of $name)" ip route "$1" prohibit 10.0.0.0/30
-        if [[ $1 == add ]]; then as_root $name mkdir $next; else as_root $name rmdir $next; fi
+        if [[ $1 == add ]]; then pin_record $name; else unpin_record $name; fi
     done
 }
 
