@@ -126,6 +126,7 @@ class Operator(BrowserTest):
 
     def test_a_missing_key_hides_only_its_own_space(self):
         cluster = self.cluster()
+        self.difato("space", "change", "etcd", "--dir", cluster, "--client", "0", "--read", "0,9")
         Path(cluster, "keys/spaces/etcd.key").unlink()
         self.lock(cluster, "1", "job", "its holder")
         self.open(cluster, "--client", "9")
