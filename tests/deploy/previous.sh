@@ -154,7 +154,9 @@ one_server_goes_back() {
 }
 
 # usage: old_client ID COMMAND...   The machine app keeps release 0.7.0.
-old_client() { as_root app runuser --user user -- env HOME=/home/user difato "${@:2}" --client "$1"; }
+old_client() {
+    as_root app runuser --user user -- env HOME=/home/user difato "${@:2}" --client "$1"
+}
 
 # Release 0.7.0 gave each client all rights in these spaces, and only the operator may end that.
 nobody_is_locked_out() {
