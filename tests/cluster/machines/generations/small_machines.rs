@@ -119,7 +119,7 @@ fn survives_overwrites(fleet: &Fleet, up: &Running) -> bool {
     let before = guests();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let service = Coordination::connect(fleet.site.file("c"), Some(1)).unwrap();
+        let service = Coordination::connect(fleet.site.file("c"), Some(0)).unwrap();
         let space = service.space_unchecked("etcd");
         for number in 0..5000 {
             let key = key![format!("k{}", number % 10).as_bytes()];

@@ -106,7 +106,7 @@ fn a_servers_folder_shows_that_server() {
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn z10_a_watch_that_requires_a_leader_outlasts_the_pause_of_a_change() {
     let fleet = Fleet::running();
-    fleet.run("difato client export --dir c --id 1-2 --etcd | difato client install - --dir app");
+    fleet.run("difato space change etcd --dir c --client 0 --users 1,2");
     let front_end = fleet.site.script("exec difato etcd --dir app --listen $M3:2379").spawn();
     until("the front end serves", || front_end.stdout().ends_with('\n'));
     let etcdctl = |words: &str| {
