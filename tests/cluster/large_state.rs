@@ -85,7 +85,7 @@ fn a_guest_without_snapshots_catches_up_with_2_gib_under_load() {
     let runtime = runtime.unwrap();
     let load = Arc::new(Load::default());
     let _entered = runtime.enter();
-    let service = Coordination::connect(&folder.dir, Some(1)).unwrap();
+    let service = Coordination::connect(&folder.dir, Some(0)).unwrap();
     let room = data_limit(runtime.block_on(persist(|| service.level())).unwrap().unwrap().capacity);
     assert!(room > bytes, "this machine's memory and free disk hold only {} MiB", room >> 20);
     let space = service.space_unchecked(ETCD_SPACE);

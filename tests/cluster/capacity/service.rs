@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-use coordination_client::admin::{ETCD_SPACE, LevelInfo, SpaceChange};
+use coordination_client::admin::{ETCD_SPACE, LevelInfo, RightChange, SpaceChange, Who};
 use coordination_client::calls::persist;
 use coordination_client::{Batch, Config, Coordination, Lock, Space};
 use guest_replica::sizing::{Needs, guest_needs};
@@ -61,6 +61,8 @@ impl Service {
         // Only the capacity is to refuse writes.
         let mut change = SpaceChange::default();
         (change.bytes, change.per_client) = (Some(8 << 30), Some(Some(8 << 30)));
+        [change.read, change.add, change.take] =
+            [Who::All, Who::All, Who::All].map(RightChange::Set);
         this.run(this.space.change(change)).unwrap();
         this
     }
