@@ -45,7 +45,7 @@ use coordination_client::{Config, Coordination, Error};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -90,11 +90,13 @@ struct Shared {
     connections: Arc<ConnectionSlots>,
     calls: Arc<Semaphore>,
     next_warning: Mutex<Instant>,
+    /// Whether calls wait for [`Server::release_calls`].
+    holds_calls: watch::Sender<bool>,
 }
 
 impl Server {
     /// Connects to the cluster and begins to serve. It does not wait for the cluster, so call
-    /// [`check_space`](Self::check_space) next.
+    /// [`check_space`](Self::check_space) and [`release_calls`](Self::release_calls) next.
     ///
     /// # Panics
     ///
@@ -122,6 +124,7 @@ impl Server {
             connections: ConnectionSlots::for_programs(front.budget.connections, monitoring_ports),
             calls: Arc::new(Semaphore::new(front.budget.calls)),
             next_warning: Mutex::new(Instant::now()),
+            holds_calls: watch::Sender::new(true),
         });
         let context = Context::own_work(front.clone());
         let mut tasks = JoinSet::new();
@@ -169,6 +172,12 @@ impl Server {
             Ok(_) => return Ok(Some(false)),
         }
         Ok(None)
+    }
+
+    /// Lets calls go on. Until then they wait while the cluster is there, because the space may be
+    /// about to admit this client, and a program gives up at `permission denied` (U26).
+    pub fn release_calls(&self) {
+        self.shared.holds_calls.send_replace(false);
     }
 
     /// Its connection to the cluster.

@@ -37,12 +37,24 @@ impl Shared {
             self.front.access_log.note_denial(&error, "a request", &caller);
             return gateway::after(body, gateway::failure(&error)).await;
         }
+        if *self.holds_calls.borrow() && !is_monitoring(head.uri.path()) {
+            Box::pin(self.await_release()).await;
+        }
         let content = head.headers.get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
         if head.version != Version::HTTP_2 || !content.starts_with(b"application/grpc") {
             return Box::pin(self.answer_json(head, body, peer)).await;
         }
         let admitted = self.admit(&head, head.uri.path(), Format::Protobuf, peer);
         grpc::answer(admitted, Request::from_parts(head, body), &self.cores).await
+    }
+
+    /// In an outage nobody can admit the client, so the call goes on and fails as any other does.
+    async fn await_release(&self) {
+        let mut holds_calls = self.holds_calls.subscribe();
+        tokio::select! {
+            _ = holds_calls.wait_for(|is_held| !is_held) => {}
+            _ = self.front.clone().interrupted(true) => {}
+        }
     }
 
     async fn answer_json(&self, head: Parts, body: Incoming, peer: &Peer) -> Response<Body> {

@@ -21,8 +21,20 @@ use tokio::time::timeout;
 
 use crate::UNREACHED_CLOSE;
 
-/// [`Server::check_space`] for a front end that may have to be admitted first.
+/// [`Server::check_space`] for a front end that may have to be admitted first. If that stays open,
+/// calls go on waiting for [`catch_up`].
 pub(super) async fn check_space(server: &Server, dir: &Path, space: &str) -> Result<Option<bool>> {
+    if !has_key_of_client_0(dir) {
+        server.release_calls();
+    }
+    let has_auth = check_or_admit(server, dir, space).await?;
+    if has_auth.is_some() {
+        server.release_calls();
+    }
+    Ok(has_auth)
+}
+
+async fn check_or_admit(server: &Server, dir: &Path, space: &str) -> Result<Option<bool>> {
     match server.check_space().await {
         Err(Error::Refused(Refusal::Denied { client, .. })) => {
             admit(dir, space, client).await?;
@@ -45,6 +57,7 @@ pub(super) async fn catch_up(server: &Server, dir: &Path, space: &str) {
     {
         output::eprint_nonblocking(&format!("all calls fail, because {why:#}"));
     }
+    server.release_calls();
 }
 
 fn has_key_of_client_0(dir: &Path) -> bool {
