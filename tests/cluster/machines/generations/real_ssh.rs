@@ -313,7 +313,9 @@ fn a_watch_and_a_waiting_lock_outlast_new_keys_that_reach_their_front_end_slowly
     until("the front end has restarted", || unit.stdout().lines().count() == 2);
     until("a put succeeds", || etcdctl("put counter after").run().code == Some(0));
     until("the watch has gone on", || watch.stdout().contains("after"));
-    for step in ["Restarted server 2", "new host keys", "All keys are replaced"] {
+    // Each step visits the slow machine, so each gets a wait of its own.
+    let steps = ["Restarted server 2", "new host keys", "space default has", "space etcd has"];
+    for step in steps.into_iter().chain(["All keys are replaced"]) {
         until(step, || replace.stdout().contains(step));
     }
     replace.wait().done();
