@@ -174,8 +174,8 @@ impl Server {
         Ok(None)
     }
 
-    /// Lets calls go on. Until then they wait while the cluster is there, because the space may be
-    /// about to admit this client, and a program gives up at `permission denied` (U26).
+    /// Ends the wait of all calls. Calls wait from the start, because the space may be about to
+    /// admit this client, and etcd's clients do not repeat a call that was denied (U26).
     pub fn release_calls(&self) {
         self.shared.holds_calls.send_replace(false);
     }

@@ -21,8 +21,8 @@ use tokio::time::timeout;
 
 use crate::UNREACHED_CLOSE;
 
-/// [`Server::check_space`] for a front end that may have to be admitted first. If that stays open,
-/// calls go on waiting for [`catch_up`].
+/// [`Server::check_space`] for a front end that may have to be admitted first. If the cluster does
+/// not answer in time, the calls to a front end that can admit itself wait for [`catch_up`].
 pub(super) async fn check_space(server: &Server, dir: &Path, space: &str) -> Result<Option<bool>> {
     if !has_key_of_client_0(dir) {
         server.release_calls();
