@@ -125,14 +125,16 @@ fn z8_a_follower_behind_a_slow_link_sends_neither_results_nor_replies() -> Resul
         }
         anyhow::Ok(())
     })?;
-    for (steps, is_ordered) in [(1, false), (2, false), (1, true)] {
+    // After a fetch, a server sends that client id 1 MiB of replies unasked, also in its next
+    // process. No reply is late meanwhile, so each case needs a client that has fetched nothing.
+    for (client, steps, is_ordered) in [(2, 1, false), (3, 2, false), (4, 1, true)] {
         let slow = cluster.after_sequencer(steps);
         let byte_time = Duration::from_micros(4);
         let link = Proxy::new(&cluster, Shape { only: Some(slow), byte_time, ..Shape::default() });
         let queued = || cluster.counter(slow, "reply_bytes_sent") as usize;
         let before = queued();
         runtime().block_on(async {
-            let space = Coordination::connect(&link.dir, None)?.space("etcd").await?;
+            let space = Coordination::connect(&link.dir, Some(client))?.space("etcd").await?;
             read_often(&space, is_ordered).await
         })?;
         let bytes = link.take_counts()[1].max(queued() - before);
