@@ -2,8 +2,10 @@
 
 use std::fs;
 
+use coordination::level::LEVEL;
 use coordination_client::batch::{Get, Put};
 use coordination_client::key_file::{self, KeyFile};
+use coordination_client::limits::DEFAULT_CAPACITY;
 use coordination_client::{Batch, Coordination, key};
 use protocol::generation::seal;
 use shared_registers::ids::ServerId;
@@ -116,6 +118,26 @@ fn s16_the_end_of_an_upgrade_erases_what_an_earlier_conversion_has_left() {
     assert!(is_in_new_backup(folder));
 
     run(folder, "cluster finish-upgrade --yes").done();
+    assert!(!is_in_new_backup(folder));
+    until("all files are erased", || !holds(&folder.dir, PASSWORD));
+}
+
+#[test]
+fn s16_a_new_key_after_a_restore_erases_what_an_unfinished_conversion_has_left() {
+    let cluster = Builder::new(DIFATO).application("coordination").level(5).start();
+    let (folder, file) = (&cluster.folder, key_file::path(&cluster.folder.paths(), "s"));
+    store_plain_password(folder);
+    // At level 5 the conversion cannot erase, and the library's rise of the level does not either.
+    assert_eq!(run(folder, ENCRYPT).code, Some(1));
+    runtime().block_on(async {
+        let service = Coordination::connect(&folder.dir, Some(0)).unwrap();
+        service.raise_level(LEVEL, DEFAULT_CAPACITY).await.unwrap();
+        service.close().await;
+    });
+    assert!(is_in_new_backup(folder));
+
+    let id = KeyFile::load(&file, "s").unwrap().unwrap().id;
+    run(folder, &format!("{ENCRYPT} --from {id}")).done();
     assert!(!is_in_new_backup(folder));
     until("all files are erased", || !holds(&folder.dir, PASSWORD));
 }

@@ -23,7 +23,6 @@ use tokio::time::{self, sleep, sleep_until};
 
 use crate::health::counters::Counters;
 use crate::health::{STATUS_TIMEOUT, StatusReport};
-use crate::output;
 use crate::session::Operator;
 
 /// How long `f + 1` servers may take to store a snapshot of a large state.
@@ -38,31 +37,20 @@ const REPLY_TIME: Duration = Duration::from_secs(2);
 const ASK_EVERY: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Erases the old plaintext of the spaces that have been encrypted, and says on stderr where it
-/// still is. The folder must have the key of client 0.
+/// Erases the old plaintext of the spaces that have been encrypted, and returns the servers that
+/// have not confirmed it. The folder must have the key of client 0.
 ///
-/// Returns false, and erases nothing, below level 6. Guests of release 0.7.0 would keep the replies
-/// that the others forget, and so their states would differ.
-pub async fn erase_old_values(dir: &Path) -> Result<bool> {
+/// Returns `None`, and erases nothing, below level 6. Guests of release 0.7.0 would keep the
+/// replies that the others forget, and so their states would differ.
+pub async fn erase_old_values(dir: &Path) -> Result<Option<Vec<u16>>> {
     let client = connect(dir)?;
     let reply = client.invoke(LargeRequest::Capacity(None).encode()).await?;
     client.close().await;
     let (_, now) = Reply::decode_with_level(&reply.bytes)?;
     if now.level < SAFE_DEFAULTS_LEVEL {
-        return Ok(false);
+        return Ok(None);
     }
-    let unconfirmed = erase(&Operator::load_or_derive(dir)?, dir, PATIENCE).await?;
-    for server in unconfirmed {
-        output::eprint(&format!(
-            "server {server} may still have the old plaintext; it erases its files once it runs \
-             and has caught up"
-        ));
-    }
-    output::eprint(
-        "no new backup holds the old plaintext, but earlier ones do; hosts with daily backups drop \
-         theirs within nine days, so delete only your own copies",
-    );
-    Ok(true)
+    erase(&Operator::load_or_derive(dir)?, dir, PATIENCE).await.map(Some)
 }
 
 /// Returns once `f + 1` servers have erased their files, with the ids of those that have not and

@@ -95,7 +95,8 @@ impl<'a> NewKey<'a> {
     ) -> Result<()> {
         // `--from` follows a restore. No machine can use the space until the switch, so one that is
         // missed loses nothing by it. A front end cannot even follow the restore before.
-        let force = force || from.is_some();
+        let follows_restore = from.is_some();
+        let force = force || follows_restore;
         let name = self.space.name();
         let dir = self.paths.dir();
         let named = self.space.key_id().await?;
@@ -130,6 +131,9 @@ impl<'a> NewKey<'a> {
         if old.is_none() {
             // The files change afterwards, so that the run after a kill does this too.
             self.end_plaintext().await?;
+        } else if follows_restore {
+            // The backup may have been made between a conversion's switch and its erasure.
+            self.erase().await?;
         }
         let compared = compare(dir).await;
         let is_final = self.install(&new)?;
@@ -150,12 +154,28 @@ impl<'a> NewKey<'a> {
     async fn end_plaintext(&self) -> Result<()> {
         // For so long, a client relies on an answer that the space is plain.
         tokio::time::sleep(PLAIN_SPACE_TIME).await;
-        let erased = cluster_tools::erase_old_values(self.paths.dir()).await;
-        let is_erased = erased.context(
-            "the space has its new key, but its old plaintext is not erased; run this again",
-        )?;
-        self.keeps_plaintext.set(!is_erased);
+        let Some(unconfirmed) = self.erase().await? else {
+            self.keeps_plaintext.set(true);
+            return Ok(());
+        };
+        for server in unconfirmed {
+            output::eprint(&format!(
+                "server {server} may still have the old plaintext; it erases its files once it \
+                 runs and has caught up"
+            ));
+        }
+        output::eprint(
+            "no new backup holds the old plaintext, but earlier ones do; hosts with daily backups \
+             drop theirs within nine days, so delete only your own copies",
+        );
         Ok(())
+    }
+
+    /// See [`cluster_tools::erase_old_values`].
+    async fn erase(&self) -> Result<Option<Vec<u16>>> {
+        cluster_tools::erase_old_values(self.paths.dir()).await.context(
+            "the space has its new key, but its old plaintext is not erased; run this again",
+        )
     }
 
     /// The programs of a machine without the next key would fail at the switch.
