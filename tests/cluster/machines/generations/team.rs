@@ -64,6 +64,18 @@ fn f1_a_higher_version_from_another_folder_revives_no_client() {
 }
 
 #[test]
+fn f6_a_revocation_beside_a_mistake_in_the_files_undoes_no_change_of_a_colleague() {
+    let fleet = Fleet::with_two_folders();
+    fleet.run(
+        "difato cluster backups --dir c --ship one; difato cluster backups --dir d --ship two",
+    );
+    fleet.run("cp c/machines.toml good; echo '[[machine' >>c/machines.toml");
+    fleet.ends_with("difato client revoke --dir c --ssh 4 --keep-space-keys", 1, "has a mistake");
+    fleet.run("cp good c/machines.toml; difato cluster backups --dir c");
+    fleet.all_hosts_ship_with("two");
+}
+
+#[test]
 fn f1_neither_a_host_nor_a_machine_takes_a_rival_list() {
     let fleet = Fleet::with_two_folders();
     fleet.run("difato client revoke --dir c --ssh 4 --keep-space-keys");

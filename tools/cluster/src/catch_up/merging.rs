@@ -100,11 +100,16 @@ pub(super) fn note_current(dir: &Path, use_own_list: bool) {
 }
 
 pub(super) fn note_stored(dir: &Path, signed: &SignedCatalog) {
-    note(dir, |_, seen| {
+    note(dir, |folder, seen| {
         // Another command in this folder may have stored a later one.
-        if seen.ballot <= signed.ballot {
+        if seen.ballot > signed.ballot {
+            return;
+        }
+        seen.ballot = signed.ballot;
+        // Files with a mistake were not merged. If this catalog became their base, their outdated
+        // lines would later count as edits, and would undo a colleague's changes.
+        if OwnFiles::read(&folder.paths).is_ok() {
             seen.catalog = signed.catalog.lineage();
-            seen.ballot = signed.ballot;
             seen.inventory = signed.catalog.inventory.clone().or(seen.inventory.take());
         }
     });
