@@ -87,7 +87,7 @@ def insist(
             mistyped = remove_mistyped_machines(operator)
             ask_colleagues_to_save(world)
             operator.must(FETCH)
-            if mistyped:
+            if mistyped and line != SAVE:
                 with (operator.folder / "machines.toml").open("a") as file:
                     file.write(f"\n{mistyped}")
         else:
