@@ -241,6 +241,15 @@ fn f9_changes_that_have_lost_against_a_colleagues_stay_in_sight() {
 }
 
 #[test]
+fn f9_no_machine_is_said_to_lack_a_list_that_has_lost() {
+    let fleet = Fleet::with_two_folders();
+    fleet.run("difato client add --dir c --force; difato client add --dir d --ssh");
+    fleet.ends_with("difato client export --dir c --id 1 >bundle", 1, "its own changes are undone");
+    let status = fleet.status_without_ssh("c");
+    assert!(!status.contains("may lack the new list"), "{status}");
+}
+
+#[test]
 fn f9_a_space_key_that_a_withdrawn_client_had_is_shown_to_all_until_it_is_replaced() {
     let fleet = Fleet::with_two_folders();
     // Only a key that is not the cluster's first one needs a record.

@@ -186,6 +186,8 @@ impl LockedFolder {
             let has_lost_key = |id: u32| added.contains(&id) || rotated.contains(&id);
             // The hosts' items may be about the clients of the list that has won.
             items.unshared.retain(|item| item.is_exposure() || !has_lost_key(item.client()));
+            // No machine needs the list that has lost. The winner has noted who lacks its own.
+            items.unshared.retain(|item| !item.is(Kind::ClientList));
             for id in revoked {
                 items.open(Item::new(Kind::UndoneRevocation, *id, 0));
             }
