@@ -86,7 +86,8 @@ fn a_server_restarts_what_dies_and_keeps_the_order() {
 
     let twice = command(&folder, 1, &[]).run();
     assert!(twice.code == Some(2) && twice.stderr.contains("is running already"), "{twice}");
-    assert_eq!(running_wall(&folder.paths(), ServerId(1)), Some(Wall::Sandbox));
+    let chosen = if wall::is_vm() { Wall::Vm } else { Wall::Sandbox };
+    assert_eq!(running_wall(&folder.paths(), ServerId(1)), Some(chosen));
     let [zero, mut one, two] = servers;
     let children = children_of(one.pid());
     one.kill();

@@ -43,7 +43,9 @@ fake_kvm() {
     if [[ ! -e /dev/kvm ]]; then
         cp -ax /dev "$work/dev"
         touch "$work/dev/kvm"
-        mount --bind "$work/dev" /dev
+        # The copy lacks the mount /dev/pts, which tests need to open a terminal.
+        mount --bind /dev/pts "$work/dev/pts"
+        mount --rbind "$work/dev" /dev
     fi
     touch "$work/fake-kvm"
     chmod "$1" "$work/fake-kvm"

@@ -28,7 +28,9 @@ fn keys_in(at: &Path) -> Vec<String> {
     }
     let text = String::from_utf8_lossy(&fs::read(at).unwrap()).into_owned();
     let words = text.split(|character: char| !character.is_ascii_hexdigit());
-    words.filter(|word| word.len() >= 64).map(String::from).collect()
+    // In a host's client list, a random byte follows a key, and it may look like a digit.
+    let whole_bytes = |word: &str| word[..word.len() / 2 * 2].to_owned();
+    words.filter(|word| word.len() >= 64).map(whole_bytes).collect()
 }
 
 fn offsets_of(wanted: &[u8], bytes: &[u8]) -> Vec<usize> {

@@ -18,7 +18,8 @@ const REVOKE: &str = "difato client revoke --dir c --ssh 4 --keep-space-keys";
 const REPLACE: &str = "difato cluster replace-keys --dir c --keys cluster.keys --yes";
 
 /// The client machines `a` and `b` have the spare addresses. The jump host `gate` is another sshd,
-/// which starts 6 s after a call.
+/// which starts 6 s after a call. Sessions get the site as their home, because bash would otherwise
+/// run root's `.bashrc` for each of them, and that can take longer than the session's command.
 const SET_UP: &str = r#"
     mkdir -p real tmp /run/sshd
     for key in host_key user_key; do ssh-keygen -q -t ed25519 -N '' -f $key; done
@@ -28,6 +29,7 @@ const SET_UP: &str = r#"
 HostKey $SITE/host_key
 AuthorizedKeysFile $SITE/user_key.pub
 ForceCommand exec sh $SITE/enter
+SetEnv HOME=$SITE
 PasswordAuthentication no
 KbdInteractiveAuthentication no
 StrictModes no
