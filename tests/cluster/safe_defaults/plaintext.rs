@@ -12,7 +12,7 @@ use shared_registers::ids::ServerId;
 use testing::processes::clients::{Caller, runtime};
 use testing::processes::command::CommandOutput;
 use testing::processes::permit::Permit;
-use testing::processes::{Builder, Folder, Role, path, until};
+use testing::processes::{Builder, Cluster, Folder, Role, path, until};
 
 use crate::file_search::holds;
 use crate::up::{interrupt, up};
@@ -122,10 +122,11 @@ fn s16_the_end_of_an_upgrade_erases_what_an_earlier_conversion_has_left() {
     until("all files are erased", || !holds(&folder.dir, PASSWORD));
 }
 
-#[test]
-fn s16_a_new_key_after_a_restore_erases_what_an_unfinished_conversion_has_left() {
+/// A cluster of the highest level whose encrypted space `s` has left its old plaintext behind, as
+/// after the restore of a backup that was made between a conversion's switch and its erasure.
+fn with_unfinished_conversion() -> Cluster {
     let cluster = Builder::new(DIFATO).application("coordination").level(5).start();
-    let (folder, file) = (&cluster.folder, key_file::path(&cluster.folder.paths(), "s"));
+    let folder = &cluster.folder;
     store_plain_password(folder);
     // At level 5 the conversion cannot erase, and the library's rise of the level does not either.
     assert_eq!(run(folder, ENCRYPT).code, Some(1));
@@ -135,11 +136,31 @@ fn s16_a_new_key_after_a_restore_erases_what_an_unfinished_conversion_has_left()
         service.close().await;
     });
     assert!(is_in_new_backup(folder));
+    cluster
+}
 
+#[test]
+fn s16_a_new_key_after_a_restore_erases_what_an_unfinished_conversion_has_left() {
+    let mut cluster = with_unfinished_conversion();
+    let away = cluster.sequencer();
+    cluster.kill(Role::Guest, away);
+    let file = key_file::path(&cluster.folder.paths(), "s");
     let id = KeyFile::load(&file, "s").unwrap().unwrap().id;
-    run(folder, &format!("{ENCRYPT} --from {id}")).done();
-    assert!(!is_in_new_backup(folder));
-    until("all files are erased", || !holds(&folder.dir, PASSWORD));
+
+    let said = run(&cluster.folder, &format!("{ENCRYPT} --from {id}"));
+    assert!(said.stderr.contains(&format!("server {away} may still have")), "{said}");
+    said.done();
+    assert!(!is_in_new_backup(&cluster.folder));
+    cluster.start(Role::Guest, away);
+    until("all files are erased", || !holds(&cluster.folder.dir, PASSWORD));
+}
+
+#[test]
+fn s16_finishing_an_upgrade_again_erases_what_an_unfinished_conversion_has_left() {
+    let cluster = with_unfinished_conversion();
+    run(&cluster.folder, "cluster finish-upgrade --yes").done();
+    assert!(!is_in_new_backup(&cluster.folder));
+    until("all files are erased", || !holds(&cluster.folder.dir, PASSWORD));
 }
 
 #[test]

@@ -154,15 +154,9 @@ impl<'a> NewKey<'a> {
     async fn end_plaintext(&self) -> Result<()> {
         // For so long, a client relies on an answer that the space is plain.
         tokio::time::sleep(PLAIN_SPACE_TIME).await;
-        let Some(unconfirmed) = self.erase().await? else {
+        if !self.erase().await? {
             self.keeps_plaintext.set(true);
             return Ok(());
-        };
-        for server in unconfirmed {
-            output::eprint(&format!(
-                "server {server} may still have the old plaintext; it erases its files once it \
-                 runs and has caught up"
-            ));
         }
         output::eprint(
             "no new backup holds the old plaintext, but earlier ones do; hosts with daily backups \
@@ -171,11 +165,19 @@ impl<'a> NewKey<'a> {
         Ok(())
     }
 
-    /// See [`cluster_tools::erase_old_values`].
-    async fn erase(&self) -> Result<Option<Vec<u16>>> {
-        cluster_tools::erase_old_values(self.paths.dir()).await.context(
+    /// Names the servers that have not confirmed the erasure. Returns whether the service's level
+    /// allows one. See [`cluster_tools::erase_old_values`].
+    async fn erase(&self) -> Result<bool> {
+        let unconfirmed = cluster_tools::erase_old_values(self.paths.dir()).await.context(
             "the space has its new key, but its old plaintext is not erased; run this again",
-        )
+        )?;
+        for server in unconfirmed.iter().flatten() {
+            output::eprint(&format!(
+                "server {server} may still have the old plaintext; it erases its files once it \
+                 runs and has caught up"
+            ));
+        }
+        Ok(unconfirmed.is_some())
     }
 
     /// The programs of a machine without the next key would fail at the switch.
