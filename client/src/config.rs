@@ -64,6 +64,8 @@ pub struct ClientConfig {
     pub(crate) signing: Secret,
     /// Whether requests are always signed. Otherwise signing starts when a server asks for it.
     pub(crate) signs: bool,
+    /// The hosts refuse this client's requests (K6).
+    pub(crate) is_listen_only: bool,
     pub(crate) max_payload_bytes: usize,
     pub(crate) key_file: String,
     /// The first request to resend, if this client resumes a session.
@@ -73,6 +75,8 @@ pub struct ClientConfig {
     pub(crate) lane: Option<Fallback>,
     /// See [`Self::with_full_window`].
     pub(crate) full_window: bool,
+    /// See [`Self::in_pipeline`].
+    pub(crate) is_pipeline: bool,
     /// The key that signs plans, which describe the cluster's next servers and keys. Without it,
     /// the client follows no plan (G8).
     pub(crate) admin_key: Option<PublicKey>,
@@ -148,11 +152,13 @@ impl ClientConfig {
             order_keys: order_keys.iter().map(|key| key.mac_key()).collect(),
             signing: keys.signing.clone(),
             signs: cluster.client_auth == ClientAuth::Signature,
+            is_listen_only: keys.listen_only,
             max_payload_bytes: cluster.limits.max_payload_bytes,
             key_file,
             resume: None,
             lane: None,
             full_window: false,
+            is_pipeline: false,
             admin_key: cluster.admin_key(),
             dir: None,
         })
@@ -201,20 +207,18 @@ impl ClientConfig {
         ClientConfig { lane: Some(fallback), ..self }
     }
 
-    /// The id of the first request of a new session, for a sender that must survive being killed.
-    /// Nothing is sent.
+    /// Makes the client's requests one *pipeline*: a request is ordered only if all earlier
+    /// ones are. Without this, calls are independent, and later ones go on after a failure.
     ///
-    /// A killed process cannot report its unanswered requests, so it must know their ids before it
-    /// sends them. Store this id, and connect with [`Self::resume`] at each start, also at the
-    /// first. After an answer, store the id with the next count, together with the fact that the
-    /// request is done. `docs/tasks/messages.md#exactly-once` has an example.
+    /// The first request that fails ends the pipeline, unless it is known to be ordered. The
+    /// requests in flight then fail too, each with its [outcome](crate::ClientError::outcome), and
+    /// so does every new one. To go on, connect again, and begin with the first request that has
+    /// failed. [Resume](Self::resume) at its id if its outcome is unknown.
     ///
-    /// The session is no [lane](Self::in_lane), so it never expires, and a client id has one such
-    /// session at a time. Its number is the system clock, which must not be behind the client's
-    /// previous session.
-    pub fn new_session(&self) -> OrderId {
-        // A clock before 1970 gives session 0. That needs no check here: `resume` refuses it.
-        OrderId { client: self.client, session: clock_session(), count: 1 }
+    /// A request of a pipeline is sent even if you drop its future.
+    #[must_use]
+    pub fn in_pipeline(self) -> ClientConfig {
+        ClientConfig { is_pipeline: true, ..self }
     }
 
     /// Resumes the session of a client that exited or was closed while its request `first` had no

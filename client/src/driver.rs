@@ -20,12 +20,14 @@
 //!
 //! `docs/internals/protocol` has the rules that labels such as E3 name, and a glossary.
 
+mod ending;
 mod following;
 mod lane;
 mod listening;
 mod news;
 mod outcomes;
 mod paths;
+mod pipeline;
 mod polling;
 mod queue;
 mod reading;
@@ -43,6 +45,7 @@ use std::time::Duration;
 use protocol::client_session::{self as session, ClientSession, SessionConfig, Ticket};
 use protocol::ignored::Ignored;
 use protocol::listener;
+use protocol::log_end::EndSearch;
 use protocol::messages::{ToClient, ToServer, max_frame_bytes};
 use protocol::polls;
 use protocol::queries::{self, Freshness};
@@ -61,9 +64,11 @@ use crate::connection::{Connection, Incoming, Peer};
 use crate::error::ClientError;
 use crate::limits::{ANSWER_GAP, BYTES_PER_PASS, MESSAGES_PER_PASS};
 use crate::{Delivered, Reply};
+use ending::Ending;
 use following::Probe;
 use listening::Listening;
 use news::NewsFeed;
+use pipeline::Pipeline;
 use polling::Polling;
 pub(crate) use queue::Request;
 use queue::RequestQueue;
@@ -113,12 +118,14 @@ pub(crate) struct Driver {
     /// This client wanted a lane, but the cluster has none, and another process with the same key
     /// has ended this client's session. Only used to explain the trouble to the user.
     is_contested: bool,
+    pipeline: Pipeline,
     reading: Reading,
     polling: Polling,
     /// Until this time the link counts as busy: [`ANSWER_GAP`] after the last long answer to a
     /// query.
     receives_until: Instant,
     listening: Option<Listening>,
+    ending: Ending,
     /// What the roll calls have shown of each server. Empty before the first roll call.
     presences: Vec<Presence>,
     /// Until this time the roll call excuses absent servers, because they restart for a new
@@ -180,10 +187,12 @@ impl Driver {
             session,
             may_be_resumed: false,
             is_contested: false,
+            pipeline: Pipeline::default(),
             reading: Reading::new(&config, micros(config.resend)),
             polling: Polling::new(config.servers.len()),
             receives_until: now,
             listening: None,
+            ending: Ending { search: EndSearch::new(config.servers.len()), caller: None },
             presences: Vec::new(),
             change_ends: None,
             news: NewsFeed::new(config.servers.len()),
@@ -222,6 +231,11 @@ impl Driver {
     }
 
     fn enqueue(&mut self, request: Request, now: Instant) {
+        if let Some(error) = self.refuse_request() {
+            // The caller may have stopped waiting.
+            let _ = request.finish().send(Err(error));
+            return;
+        }
         self.expect_bytes(now);
         self.queue.push(request);
         if self.queue.is_sweep_due() {
@@ -312,6 +326,8 @@ impl Driver {
                 if let Some(presence) = self.presences.get_mut(server.index()) {
                     presence.on_reopened();
                 }
+                // The search then asks this server at once.
+                self.ending.search.forget(server);
                 self.remove_dropped(now);
                 let sent = self.unanswered();
                 self.step_session(session::Input::Connected(server), now);
@@ -393,10 +409,12 @@ impl Driver {
         self.step_poller(polls::Input::Disconnected(server), now);
     }
 
-    /// Discards the news and the refusal that came on a connection that has ended. Otherwise the
-    /// words of servers that were compromised at different times could add up to `f + 1` (E5).
+    /// Discards the news, the refusal and the status that came on a connection that has ended.
+    /// Otherwise the words of servers that were compromised at different times could add up to
+    /// `f + 1` (E5).
     fn forget_notices_of(&mut self, server: ServerId) {
         self.news.forget(server);
+        self.ending.search.forget(server);
         if let Some(listening) = &mut self.listening {
             listening.refused.remove(&server);
         }
@@ -406,8 +424,8 @@ impl Driver {
         if let Some(witness) = &self.config.witness {
             witness(server, &message);
         }
-        // A status does not say which question it answers. The asker, the roll call, a ping and the
-        // listener all ask for one, so it goes to the first of them that waits.
+        // A status does not say which question it answers. The asker, the roll call, a ping, the
+        // search for the end and the listener all ask for one, so it goes to the first that waits.
         match message {
             ToClient::Status(status) if self.reading.asker.awaits_status(server) => {
                 self.step_asker(queries::Input::Status(server, &status), now);
@@ -418,6 +436,9 @@ impl Driver {
                 self.presences[server.index()].hear(&status, self.config.f, now);
             }
             ToClient::Status(_) if self.connections[server.index()].take_ping() => {}
+            ToClient::Status(status) if self.ending.search.awaits_status(server) => {
+                self.ending.search.on_status(self.micros_at(now), server, &status);
+            }
             ToClient::Delivery(_) | ToClient::TooOld { .. } | ToClient::Status(_) => {
                 // Without a subscription, the message is late or unsolicited.
                 let stray = u64::from(self.listening.is_none());
@@ -467,6 +488,7 @@ impl Driver {
         let mut session_outputs = std::mem::take(&mut self.session_outputs);
         for output in session_outputs.drain(..) {
             match output {
+                session::Output::Send(_, ToServer::Order(_)) if self.pipeline.has_halted() => {}
                 session::Output::Send(server, message) => {
                     self.connections[server.index()].send(&message);
                 }
@@ -488,7 +510,12 @@ impl Driver {
                 session::Output::Failed { ticket, why } => {
                     self.note_takeover(&why);
                     let error = self.failure(why);
-                    self.answer(ticket, Err(error));
+                    // The session also reports requests whose callers have had their error already.
+                    if self.queue.contains(ticket) {
+                        self.answer(ticket, Err(error));
+                        // Later requests wait behind this one for ever, or move to a new session.
+                        self.void_requests_after(ticket);
+                    }
                 }
             }
         }
@@ -496,6 +523,9 @@ impl Driver {
     }
 
     fn answer(&mut self, ticket: Ticket, answer: Result<Reply, ClientError>) {
+        if let Err(error) = &answer {
+            self.halt_pipeline(ticket, error.outcome());
+        }
         if let Some(caller) = self.queue.remove(ticket) {
             // The caller may have stopped waiting.
             let _ = caller.send(answer);
@@ -507,11 +537,13 @@ impl Driver {
         loop {
             // A request that fails at once frees its slot.
             self.apply_outputs();
+            self.drain_pipeline(now);
             self.queue.assign_slots();
             if self.queue.has_given_all() {
                 return;
             }
             self.want_room(now);
+            self.drain_pipeline(now);
             let at = self.micros_at(now);
             let mut dropped = Vec::new();
             let next = self.queue.give(&mut dropped);
@@ -539,6 +571,7 @@ impl Driver {
         }
         self.run_read_timers(now);
         self.run_poll_timer(now);
+        self.advance_end_search(now);
         self.share_slow_servers(now);
         self.check_silences(now);
         while self.queue.next_deadline().is_some_and(|at| at <= now)
@@ -549,32 +582,14 @@ impl Driver {
         self.fail_on_wrong_keys(now);
     }
 
-    /// Fails all requests and the subscription if more than `f` servers hold different keys. One of
-    /// those servers is correct, so waiting would not help. Fewer servers could all be lying.
-    fn fail_on_wrong_keys(&mut self, now: Instant) {
-        if self.queue.is_empty() && self.listening.is_none() {
-            return;
-        }
-        let servers = self.connections.iter().filter(|c| c.has_wrong_key()).count();
-        if servers > self.config.f {
-            let (n, key_file) = (self.connections.len(), self.config.key_file.clone());
-            let error = ClientError::WrongKey { servers, n, key_file };
-            // Newest first, because withdrawing a request renumbers the later ones.
-            while let Some(ticket) = self.queue.newest() {
-                self.withdraw(ticket, now);
-                self.answer(ticket, Err(error.clone()));
-            }
-            self.end_listening(Some(error));
-        }
-    }
-
     /// Sets the timer and returns whether it is already due. The timer may fire early, which is
     /// cheaper than resetting it for every request.
     fn arm_timer(&mut self, cx: &mut Context<'_>, renewal: Instant) -> bool {
         let reads = self.reading.asker.next_deadline();
         let silence = self.silence_deadline();
         let poll = self.polling.poller.next_deadline();
-        let cores = [self.session.next_deadline(), self.listener_deadline(), reads, silence, poll];
+        let (listener, end) = (self.listener_deadline(), self.ending.search.next_deadline());
+        let cores = [self.session.next_deadline(), listener, end, reads, silence, poll];
         let cores =
             cores.into_iter().flatten().map(|at| self.started + Duration::from_micros(at.0));
         let sockets = self.connections.iter().filter_map(Connection::next_deadline);

@@ -134,6 +134,11 @@ pub struct NoAnswer {
     pub lost_messages: Option<OrderNumber>,
     /// Set if a subscription ended because the application lets no client read the requests.
     pub private_order: bool,
+    /// Set if the request has failed because an earlier one of its
+    /// [pipeline](crate::ClientConfig::in_pipeline) has.
+    pub after_failure: bool,
+    /// Set if the request was not sent because this client may only listen.
+    pub listen_only: bool,
     /// Set if the request was not sent because this process got no
     /// [lane](crate::ClientConfig::in_lane).
     pub no_lane: Option<NoLane>,
@@ -262,6 +267,20 @@ impl fmt::Display for NoAnswer {
                  coordination service",
             );
         }
+        if self.listen_only {
+            return write!(
+                f,
+                "the client of {} may only listen; send as another client, such as a new one from \
+                 `difato client add`",
+                self.key_file
+            );
+        }
+        if self.after_failure {
+            return f.write_str(
+                "an earlier request of this pipeline has failed, so it sends no more; connect \
+                 again, and begin with the request that has failed",
+            );
+        }
         if let Some(why) = self.no_lane {
             return f.write_str(&explain_no_lane(why, &self.key_file));
         }
@@ -276,8 +295,8 @@ impl fmt::Display for NoAnswer {
             return write!(
                 f,
                 "a later session of this client, {later}, was ordered before the request was \
-                 answered: whether the request was ordered stays unknown (`send --share` shares a \
-                 key; an upgraded cluster needs `difato cluster finish-upgrade` first)"
+                 answered: whether the request was ordered stays unknown; give each sender a \
+                 client of its own, or let all share the key (`send --share`)"
             );
         }
         if let Some(first) = self.lost_messages {
@@ -371,7 +390,10 @@ impl fmt::Display for Reach {
         let refusing = self.servers.iter().filter(|why| **why == Some(ServerAccount::WrongKey));
         // A quorum includes a correct server, so the fault is then on the client's side.
         if refusing.count() >= self.quorum {
-            f.write_str("; the key may be revoked or rotated, or cluster.toml out of date")?;
+            f.write_str(
+                "; the key may be revoked or rotated, or cluster.toml out of date, as after a \
+                 restore; if so, start again with the current files",
+            )?;
         }
         Ok(())
     }
@@ -409,6 +431,8 @@ mod tests {
             lost: false,
             lost_messages: None,
             private_order: false,
+            after_failure: false,
+            listen_only: false,
             no_lane: None,
             delivered: None,
             key_file,

@@ -43,6 +43,7 @@
 //! | [`Pending`], [`Reply`] | a request in flight, and what the application replied |
 //! | [`Delivered`] | the order number of a request that was broadcast |
 //! | [`Subscription`], [`Message`] | the ordered messages, and one of them |
+//! | [`Position`] | where a listener resumes |
 //! | [`ClientError`], [`Outcome`] | why a request failed, and whether it was ordered |
 //! | [`Application`](application::Application) | a replicated state machine of your own |
 //!
@@ -57,6 +58,8 @@
 // | `driver` | the background task |
 // | `reading` | reads that need no ordering |
 // | `subscription` | receiving the ordered messages |
+// | `seeking`, `position` | where a subscription begins |
+// | `new_session` | the first id of a sender that stores its ids |
 // | `status` | status and trace queries |
 // | `trail` | the ids of a caller's requests, for its log |
 // | `check` | the test of an application of your own |
@@ -71,8 +74,11 @@ mod driver;
 mod error;
 pub mod generation;
 mod limits;
+mod new_session;
 mod outcome;
+mod position;
 mod reading;
+mod seeking;
 mod status;
 mod subscription;
 mod trail;
@@ -85,19 +91,21 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use protocol::listener::Start;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use driver::{Command, Driver, Request};
+use trail::Trail;
 
 pub use config::ClientConfig;
-pub use driver::roll_call::survey::{Delays, Survey};
 pub use error::{ClientError, NoAnswer, Reach, ServerAccount};
 pub use outcome::Outcome;
+pub use position::{Position, ResumeError};
 #[doc(inline)]
 pub use protocol::{
     client_session::{Fallback, MAX_IN_FLIGHT, NoLane},
+    log_end::End,
     messages::Refusal,
     news::News,
     queries::Freshness,
@@ -110,15 +118,16 @@ pub use shared_registers::{
 };
 pub use subscription::{Message, Subscription};
 pub use tokio;
-pub use trail::Trail;
 
 /// What an operator's tool needs: status queries, and reports of servers that lie.
 pub mod admin {
     #[doc(inline)]
     pub use protocol::{ignored::Ignored, messages::Status};
 
+    pub use crate::driver::roll_call::survey::{Delays, Survey};
     pub use crate::error::{SHARE_KEYS, name_liars};
     pub use crate::status::{StatusError, query_plans, query_server, query_status, query_trace};
+    pub use crate::trail::Trail;
 }
 
 /// What an [`Application`](application::Application) needs, and [`check`](application::check) for
@@ -196,6 +205,8 @@ pub struct Client {
     f: Arc<AtomicUsize>,
     /// This receiver is never marked as seen, so that each clone reports earlier news as a change.
     news: watch::Receiver<News>,
+    /// Held by the one call of [`Self::end`] that the background task works for.
+    end_turn: Mutex<()>,
 }
 
 impl Client {
@@ -212,7 +223,7 @@ impl Client {
         let driver = Driver::new(config.clone(), queue);
         let (news, f) = (driver.news.subscribe(), driver.f.clone());
         let task = tokio::spawn(driver);
-        Client { commands, task, load: Arc::default(), config, f, news }
+        Client { commands, task, load: Arc::default(), config, f, news, end_turn: Mutex::new(()) }
     }
 
     /// How many faulty servers the cluster tolerates. It can change with a new [`generation`].
@@ -228,7 +239,8 @@ impl Client {
     /// were first polled.
     ///
     /// If you drop the returned future before the request is sent, it is never sent. Dropping it
-    /// later does not cancel the request.
+    /// later does not cancel the request. Later requests go on if this one is dropped or fails,
+    /// unless the client is [a pipeline](ClientConfig::in_pipeline).
     ///
     /// # Errors
     ///
@@ -242,13 +254,23 @@ impl Client {
         Ok(pending)
     }
 
+    /// Like [`Self::submit`], but never waits, so the caller must bound its requests in flight. The
+    /// request's deadline runs while it waits for its turn.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::submit`].
+    pub fn submit_without_waiting(&self, payload: Vec<u8>) -> Result<Pending, ClientError> {
+        Ok(self.enqueue(payload, false)?.0)
+    }
+
     /// Sends a request to be ordered and executed. Returns the application's reply.
     ///
     /// # Errors
     ///
     /// See [`ClientError`]. [`ClientError::outcome`] says whether the request was ordered.
     pub async fn invoke(&self, payload: Vec<u8>) -> Result<Reply, ClientError> {
-        self.enqueue(payload, false)?.0.await
+        self.submit_without_waiting(payload)?.await
     }
 
     /// Hands a request to the background task. If no slot is free and `waits` is set, also returns
@@ -274,6 +296,8 @@ impl Client {
     fn prepare(&self, payload: Vec<u8>) -> Result<(Request, Pending), ClientError> {
         let (size, limit) = (payload.len(), self.config.max_payload_bytes);
         if size > limit {
+            // If the task has ended, it takes no further request anyway.
+            let _ = self.commands.send(Command::Run(Box::new(Driver::close_pipeline)));
             return Err(ClientError::TooLarge { size, limit });
         }
         let deadline = Instant::now() + self.config.deadline.min(MAX_DEADLINE);
@@ -320,32 +344,14 @@ impl Client {
     /// number 1. A client has one subscription at a time: an earlier one ends with
     /// [`ClientError::Replaced`].
     pub fn subscribe(&self, from: OrderNumber) -> Subscription {
-        Subscription::new(Start::At(from), None, self.commands.clone())
+        Subscription::new(Start::At(from), self.commands.clone())
     }
 
     /// Like [`Self::subscribe`], but starts at the oldest available message. If messages expire as
     /// fast as new ones arrive, it starts a little later, so that its next messages do not expire
     /// at once.
     pub fn subscribe_oldest(&self) -> Subscription {
-        Subscription::new(Start::Oldest, None, self.commands.clone())
-    }
-
-    /// Like [`Self::subscribe`], but starts now. Returns the next order number once `f + 1` servers
-    /// have reported their progress. The subscription includes every message that is ordered after
-    /// that, and may include some from just before. While servers are unreachable, the call waits
-    /// without a time limit.
-    ///
-    /// # Errors
-    ///
-    /// [`ClientError::WrongKey`], [`ClientError::Replaced`] or [`ClientError::Closed`].
-    pub async fn subscribe_now(&self) -> Result<(OrderNumber, Subscription), ClientError> {
-        let (begun, from) = oneshot::channel();
-        let mut subscription = Subscription::new(Start::Now, Some(begun), self.commands.clone());
-        match from.await {
-            Ok(from) => Ok((from, subscription)),
-            // The subscription failed before it started. `next` returns the reason.
-            Err(_) => Err(subscription.next().await.err().unwrap_or(ClientError::Closed)),
-        }
+        Subscription::new(Start::Oldest, self.commands.clone())
     }
 
     /// The last order number that concerned this client, if the application

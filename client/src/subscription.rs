@@ -10,7 +10,7 @@
 
 use protocol::listener::{Delivered, Input, Start};
 use shared_registers::ids::{ClientId, Micros, OrderNumber};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::driver::{Command, Driver};
@@ -55,17 +55,13 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    pub(crate) fn new(
-        start: Start,
-        begun: Option<oneshot::Sender<OrderNumber>>,
-        commands: mpsc::UnboundedSender<Command>,
-    ) -> Subscription {
+    pub(crate) fn new(start: Start, commands: mpsc::UnboundedSender<Command>) -> Subscription {
         // The queue is bounded by the free space that is reported to the task.
         let (sender, messages) = mpsc::unbounded_channel();
         let sink = sender.downgrade();
         // If the task has ended, the queue is closed, and `next` reports that.
         let _ = commands.send(Command::Run(Box::new(move |driver, now| {
-            driver.subscribe(start, begun, sender, now);
+            driver.subscribe(start, sender, now);
         })));
         Subscription { messages, sink, commands, taken: (0, 0), ended: None }
     }

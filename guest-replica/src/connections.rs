@@ -8,6 +8,7 @@
 
 mod handshakes;
 mod keys;
+mod listeners;
 mod memory;
 mod news;
 
@@ -32,6 +33,7 @@ use crate::keys::Keys;
 use crate::limits;
 use crate::net::{FIRST_CONNECTION, Poll, Socket, Token};
 use handshakes::Unproven;
+use listeners::Budget;
 
 /// Limits on the number of connections, and the handshake time-out.
 #[derive(Clone, Copy, Debug)]
@@ -124,6 +126,10 @@ struct Connection {
     inbox_bytes: usize,
     /// What its buffers took at the last look.
     bytes: usize,
+    /// Set once the connection has been sent a delivery.
+    budget: Option<Budget>,
+    /// The length of its queue at the last search for stalled fetches, unless it was emptied since.
+    queued_at_sweep: Option<usize>,
     /// Q2: other frames may exceed a full queue by this much, because answers have taken the room.
     spare_bytes: usize,
     watched: EpollFlags,
@@ -172,6 +178,10 @@ pub(crate) struct Connections {
     pub(crate) routes: Routes,
     /// By client.
     accounts: Vec<Account>,
+    /// By [`Budget`]: the sum of [`Connection::bytes`] over the listeners that count against it.
+    budget_bytes: [usize; 2],
+    /// The earliest time for the next search for stalled fetches.
+    next_fetch_sweep: Micros,
     /// The operator's connections have the limits of one client's.
     operator: Account,
     /// The operator's connections, oldest first.
@@ -195,6 +205,8 @@ impl Connections {
         Connections {
             routes,
             accounts: vec![Account::default(); keys.clients()],
+            budget_bytes: [0; 2],
+            next_fetch_sweep: Micros(0),
             operator: Account::default(),
             of_operator: Vec::new(),
             has_logged_limit: false,
@@ -333,6 +345,8 @@ impl Connections {
             inbox: VecDeque::new(),
             inbox_bytes: 0,
             bytes: 0,
+            budget: None,
+            queued_at_sweep: None,
             spare_bytes: 0,
             watched: EpollFlags::EPOLLIN,
             unflushed: false,
@@ -398,9 +412,13 @@ impl Connections {
     }
 
     fn close(&mut self, token: Token) {
-        let Some(Connection { party, from, expiry, bytes, .. }) = self.table.remove(&token) else {
+        let Some(Connection { party, from, expiry, bytes, budget, .. }) = self.table.remove(&token)
+        else {
             return;
         };
+        if let Some(budget) = budget {
+            self.budget_bytes[budget as usize] -= bytes;
+        }
         if let Some(others @ 1..) = self.addresses.remove(&from).map(|count| count - 1) {
             self.addresses.insert(from, others);
         }
@@ -597,6 +615,7 @@ impl Connections {
             if failed && connection.inbox.is_empty() {
                 self.close(token);
             }
+            self.release_if_sent(token);
             self.limit_memory(token);
         }
         // The next turn reuses the list's memory.

@@ -23,6 +23,18 @@ pub const CONNECTIONS_PER_CLIENT: usize = 3 * MAX_LANES;
 pub(crate) const CLIENT_BUFFER_BYTES: usize = 64 << 20;
 /// [`CLIENT_BUFFER_BYTES`] does not apply to so few connections, so the largest frames always fit.
 pub(crate) const UNBOUNDED_CONNECTIONS: usize = 8;
+/// Bytes that the buffers of all listeners may take before stalled ones get nothing more. With the
+/// limits below, the listeners of one client stay below [`CLIENT_BUFFER_BYTES`], at which
+/// connections are closed.
+pub(crate) const LISTENER_BUFFER_BYTES: usize = 24 << 20;
+/// Above that bound, the further bytes for payloads that listeners ask for.
+pub(crate) const FETCHED_BUFFER_BYTES: usize = 16 << 20;
+/// While those are used up, a listener that takes no byte of its fetch for this long is closed.
+pub(crate) const STALLED_FETCH: Micros = Micros::from_ms(3_000);
+/// Above the first bound, a listener gets a delivery only while fewer bytes than this wait for it.
+pub(crate) const SHORT_QUEUE_BYTES: usize = 4 << 10;
+/// Above the first bound, a longer payload than this is sent only on request.
+pub(crate) const SHORT_PAYLOAD_BYTES: usize = 4 << 10;
 /// How long a lane's request stays unread while its key has no room for it.
 pub(crate) const ROOM_PAUSE: Micros = Micros::from_ms(2);
 /// Connections per other guest. The oldest is closed first.

@@ -13,9 +13,11 @@
 //!
 //! `docs/internals/protocol` has the rules that labels such as R1 name, and a glossary.
 
+use std::collections::BTreeMap;
+
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use shared_registers::canary::{Canary, broken};
-use shared_registers::crypto::{ClusterId, DIGEST_BYTES, Digest};
+use shared_registers::crypto::{ClusterId, DIGEST_BYTES, Digest, MacKey};
 use shared_registers::host_side::{Counter, Frame};
 use shared_registers::ids::{Micros, Seq, ServerId, Term};
 use shared_registers::layout::{DropReason, Geometry};
@@ -109,8 +111,10 @@ pub(crate) struct Admission {
     n: usize,
     cluster: ClusterId,
     max_payload_bytes: usize,
-    /// By client; `None` if it is revoked.
+    /// By client; `None` if it is revoked, or may only listen.
     pub(crate) keys: Vec<Option<OrderKey>>,
+    /// The keys of the clients that may only listen. They give tickets, and admit nothing (K6).
+    pub(crate) listeners: BTreeMap<usize, MacKey>,
 }
 
 impl Admission {
@@ -121,6 +125,7 @@ impl Admission {
             cluster: geometry.cluster,
             max_payload_bytes: geometry.limits.max_payload_bytes,
             keys: keys.into_iter().map(Some).collect(),
+            listeners: BTreeMap::new(),
         }
     }
 
@@ -207,6 +212,10 @@ impl Admission {
         if order.payload.is_empty() && (order.id == TICK || broken(Canary::L3AnyEmpty)) {
             let named = order.digest == order::digest(&self.cluster, order.id, &[]);
             return if named { Ok(()) } else { Err(DropReason::OrderMac) };
+        }
+        if broken(Canary::K6AdmitsListener) && self.listeners.contains_key(&order.id.client.index())
+        {
+            return Ok(());
         }
         let key = self.keys.get(order.id.client.index()).and_then(Option::as_ref);
         let key = key.ok_or(DropReason::UnknownClient)?;

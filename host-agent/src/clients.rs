@@ -9,11 +9,15 @@
 //!
 //! ```text
 //! MAC of the rest | version u32 | length u32, table | length u32, notice |
-//!   per client: request key, public key (zeros if it is revoked)
+//!   per client: request key, public key
 //! ```
+//!
+//! Both keys are zeros if the client is revoked, and only the public key if it may only listen
+//! (K6).
 //!
 //! `docs/internals/protocol` has the rules that labels such as K2 name, and a glossary.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -58,7 +62,7 @@ impl ClientFile {
     fn load(&mut self, file: &[u8], host: &mut MappedHost, net: &mut Net) -> Result<(), Malformed> {
         let (mac, rest) = file.split_first_chunk().ok_or(Malformed)?;
         let mut from = Reader::new(rest);
-        let mut keys = Vec::new();
+        let (mut keys, mut listeners) = (Vec::new(), BTreeMap::new());
         let version = from.u32()?;
         if !self.key.verify(&[b"difato clients\0", rest], mac) || version < self.version {
             return Err(Malformed);
@@ -67,11 +71,14 @@ impl ClientFile {
         let table = part()?;
         let notice = part()?;
         while from.left() > 0 {
-            let shared = Secret::new(*from.array()?).mac_key();
-            keys.push(PublicKey::new(*from.array()?).map(|public| OrderKey { shared, public }));
+            let (secret, public) = (Secret::new(*from.array()?), PublicKey::new(*from.array()?));
+            if public.is_none() && *secret.bytes() != [0; 32] {
+                listeners.insert(keys.len(), secret.mac_key());
+            }
+            keys.push(public.map(|public| OrderKey { shared: secret.mac_key(), public }));
         }
         self.version = version;
-        host.set_client_keys(keys);
+        host.set_client_keys(keys, listeners);
         // The slots before this one hold the hosts' notices.
         net.for_guest.insert(net.config.hosts.len(), table.to_vec());
         net.notice = (net.notice.0 + 1, notice.to_vec());

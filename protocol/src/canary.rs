@@ -575,6 +575,11 @@ canaries! {
     J9NeverEnds,
     /// J9: every open claim counts, also one of a checkpoint that this guest has passed over.
     J9AnyOpenClaim,
+    /// P10: the end of the log counts as certain although a server has not answered.
+    P10Hasty,
+    /// P10: the end of the log is the highest number that any one server names.
+    P10TrustsOne,
+    K6AdmitsListener in host,
     /// Y4: an ECHO starts the round of P7 as soon as it is written, whether it counts or not.
     Y4AnyEchoStartsRound,
     /// Y4: a backup goes on echoing after an ECHO that did not count.

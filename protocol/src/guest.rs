@@ -324,8 +324,8 @@ impl<'a> Guest<'a> {
                 self.held.release_synced(self.config.replica.me, self.core.replica(), out);
                 return receipt;
             }
-            Event::Writable(on) => {
-                self.on_writable(on, out);
+            Event::Writable(on, max_bytes) => {
+                self.on_writable(on, max_bytes, out);
                 return receipt;
             }
         }

@@ -30,6 +30,7 @@
 //! | `client_session` | sends requests and collects replies | section 3, P1, P5 |
 //! | `queries` | reads without ordering | Q1-Q9 |
 //! | `listener` | subscribes to deliveries | section 3, P5 |
+//! | `log_end` | finds the last message of the log | P10 |
 //! | `news` | compares the servers' news | N2 |
 //! | `ignored` | counts messages that a client ignored | P5 |
 //! | `messages` | encodes the payload network's messages | section 3 |
@@ -67,6 +68,7 @@ pub mod ledger;
 pub mod leftovers;
 pub mod limits;
 pub mod listener;
+pub mod log_end;
 pub mod messages;
 pub mod news;
 pub mod oracle;

@@ -188,6 +188,8 @@ struct Source {
 pub struct Listener {
     config: ListenerConfig,
     next: OrderNumber,
+    /// The messages for which a server has credit, at most [`WINDOW_MESSAGES`].
+    window: u64,
     slots: BTreeMap<OrderNumber, Slot>,
     sources: Vec<Source>,
     /// When to ask for which payload.
@@ -219,6 +221,7 @@ impl Listener {
         assert!(config.n == 2 * config.f + 1, "need 2f + 1 servers");
         Listener {
             next: config.from.max(OrderNumber(1)),
+            window: WINDOW_MESSAGES,
             slots: BTreeMap::new(),
             sources: vec![Source::default(); config.n],
             fetches: BTreeSet::new(),
@@ -250,7 +253,7 @@ impl Listener {
                 self.on_message(now, server, message);
                 self.attribute_ignored(server, before);
             }
-            Input::Connected(server) => self.on_connected(now, server, self.first_repeated(), out),
+            Input::Connected(server) => self.on_connected(server, self.first_repeated(), out),
             Input::Disconnected(server) => {
                 if !broken(Canary::E5KeepsAnswers) {
                     self.discard_responses_of(server);
@@ -265,9 +268,8 @@ impl Listener {
             }
             Input::Tick => self.on_tick(now, out),
         }
-        self.start_if_known(now, out);
         self.detect_loss(out);
-        if self.waits_for_status() || self.is_probing() || self.ended {
+        if self.is_probing() || self.ended {
             return;
         }
         self.deliver(out);
@@ -282,23 +284,17 @@ impl Listener {
         self.step(now, Input::Disconnected(server), out);
         // The server has not been away, so one repeated message is enough to notice a loss (P5).
         let from = self.first_repeated().max(OrderNumber(self.next.0.saturating_sub(1)));
-        self.on_connected(now, server, from, out);
+        self.on_connected(server, from, out);
         self.step(now, Input::Tick, out);
     }
 
-    fn on_connected(
-        &mut self,
-        now: Micros,
-        server: ServerId,
-        from: OrderNumber,
-        out: &mut Vec<Output>,
-    ) {
+    fn on_connected(&mut self, server: ServerId, from: OrderNumber, out: &mut Vec<Output>) {
         self.sources[server.index()].connected = true;
         self.discard_responses_of(server);
-        self.ask_for_status(now, server, out);
+        self.ask_for_status(server, out);
         if self.is_probing() {
             self.send_probe(server, out);
-        } else if !self.waits_for_status() {
+        } else {
             self.subscribe(server, from, out);
         }
     }
@@ -381,7 +377,7 @@ impl Listener {
 
     /// Subscribes at a server from the delivery `from`, with a full window of credit.
     fn subscribe(&mut self, server: ServerId, from: OrderNumber, out: &mut Vec<Output>) {
-        let limit = from.0.saturating_add(WINDOW_MESSAGES);
+        let limit = from.0.saturating_add(self.window);
         let source = &mut self.sources[server.index()];
         *source = Source {
             connected: true,
@@ -577,7 +573,7 @@ impl Listener {
             if !source.connected || source.too_old.is_some() {
                 continue;
             }
-            let limit = source.expected.min(self.next).0.saturating_add(WINDOW_MESSAGES);
+            let limit = source.expected.min(self.next).0.saturating_add(self.window);
             let messages = limit - source.limit.0;
             if messages >= WINDOW_MESSAGES / 2 || source.returned >= WINDOW_BYTES / 2 {
                 source.limit = OrderNumber(limit);

@@ -88,21 +88,21 @@ impl Roster {
         self.members.get(&client).is_some_and(|member| member.key.is_none())
     }
 
-    /// The next version. `changes` has each client's new signing key, or `None` to revoke it.
-    /// `signer` is client 0's key before the change.
+    /// The next version. `changes` has each client's new public key, or `None` to revoke it.
+    /// `signer` is client 0's key before the change, and `successor` its new one, if it gets one.
     #[must_use]
     pub fn changed(
         &self,
-        changes: &BTreeMap<u32, Option<SigningKey>>,
+        changes: &BTreeMap<u32, Option<PublicKey>>,
         attachment: [u8; 32],
         signer: &SigningKey,
+        successor: Option<&SigningKey>,
     ) -> Roster {
         let version = self.version.saturating_add(1);
         let mut next = Roster { version, attachment, ..self.clone() };
         for (id, key) in changes {
-            next.members.insert(*id, Member { version, key: key.as_ref().map(SigningKey::public) });
+            next.members.insert(*id, Member { version, key: *key });
         }
-        let successor = changes.get(&0).and_then(Option::as_ref);
         if let Some(key) = successor.map(SigningKey::public) {
             next.handovers.push((key, ByteArray::new(signer.sign(&handover(&key)))));
         }

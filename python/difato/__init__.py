@@ -9,9 +9,10 @@
 from . import aio
 from ._arguments import Key, Keys, Value, between, pattern, prefix
 from ._batch import BatchResult, Delete, Get, Operation, Outcome, Put, absent, compare, exists
-from ._blocking import broadcast, connect, status
+from ._blocking import broadcast, connect, pipeline, status
 from ._clients import Broadcast, Connection, new_session
 from ._data import (
+    End,
     Entry,
     Event,
     LeaseInfo,
@@ -26,6 +27,7 @@ from ._holding import Job, Lease, Lock
 from ._modes import Async, Blocking
 from ._native import VERSION as __version__
 from ._native import Condition, Range
+from ._pipeline import Pending, Pipeline
 from ._recipes import Election, Queue
 from ._space import Space
 from ._stream import Stream
@@ -41,6 +43,7 @@ from .errors import (
     InvalidArgument,
     LeaseLost,
     LockLost,
+    MessageLost,
     NotFound,
     Refused,
     TimedOut,
@@ -52,11 +55,12 @@ from .errors import (
 
 __all__ = [
     "Async", "BadSecret", "BatchResult", "Blocking", "Broadcast", "ClientInUse", "Closed",
-    "Condition", "ConfigError", "Connection", "Delete", "Denied", "Election", "Entry", "Error",
-    "Event", "Exists", "Full", "Get", "InvalidArgument", "Job", "Key", "Keys", "Lease", "LeaseInfo",
-    "LeaseLost", "Lock", "LockLost", "Message", "NotFound", "Operation", "Outcome", "Put", "Queue",
-    "Range", "Refused", "Reply", "RequestId", "ServerStatus", "Space", "SpaceInfo", "SpaceOptions",
-    "Stream", "TimedOut", "TooLarge", "TooOld", "Unavailable", "UsageError", "Value", "__version__",
-    "absent", "aio", "between", "broadcast", "compare", "connect", "exists", "new_session",
-    "pattern", "prefix", "status",
+    "Condition", "ConfigError", "Connection", "Delete", "Denied", "Election", "End", "Entry",
+    "Error", "Event", "Exists", "Full", "Get", "InvalidArgument", "Job", "Key", "Keys", "Lease",
+    "LeaseInfo", "LeaseLost", "Lock", "LockLost", "Message", "MessageLost", "NotFound", "Operation",
+    "Outcome", "Pending", "Pipeline", "Put", "Queue", "Range", "Refused", "Reply", "RequestId",
+    "ServerStatus", "Space", "SpaceInfo", "SpaceOptions", "Stream", "TimedOut", "TooLarge",
+    "TooOld", "Unavailable", "UsageError", "Value", "__version__", "absent", "aio", "between",
+    "broadcast", "compare", "connect", "exists", "new_session", "pattern", "pipeline", "prefix",
+    "status",
 ]  # fmt: skip

@@ -6,6 +6,7 @@ from ._arguments import REQUEST_SECONDS, STATUS_SECONDS, Folder, Time
 from ._clients import Broadcast, Connection, query_status
 from ._data import RequestId, ServerStatus
 from ._modes import Blocking, finish
+from ._pipeline import Pipeline
 
 
 def connect(
@@ -32,6 +33,17 @@ def broadcast(
     unanswered requests again, unchanged and in the same order. None is then ordered twice.
     """
     return Broadcast(Blocking(), dir, client, timeout, resume)
+
+
+def pipeline(
+    dir: Folder | None = None,
+    *,
+    client: int | None = None,
+    timeout: Time = REQUEST_SECONDS,
+    resume: RequestId | None = None,
+) -> Pipeline[Blocking]:
+    """Like `broadcast`, for a sender that keeps many requests in flight with `submit`."""
+    return Pipeline(Blocking(), dir, client, timeout, resume)
 
 
 def status(dir: Folder | None = None, *, timeout: Time = STATUS_SECONDS) -> list[ServerStatus]:

@@ -20,7 +20,16 @@ from ._arguments import (
     seconds,
     to_bytes,
 )
-from ._data import Message, Reply, RequestId, ServerStatus, SpaceInfo, SpaceOptions, to_space_info
+from ._data import (
+    End,
+    Message,
+    Reply,
+    RequestId,
+    ServerStatus,
+    SpaceInfo,
+    SpaceOptions,
+    to_space_info,
+)
 from ._handle import Client, M, Session, operation
 from ._modes import Async, Blocking
 from ._space import Space
@@ -86,6 +95,8 @@ class Connection(Client[M]):
 class Broadcast(Client[M]):
     """A client of the atomic broadcast, from `broadcast`. Threads and tasks may share it."""
 
+    _is_pipeline = False
+
     def __init__(
         self,
         mode: M,
@@ -96,7 +107,7 @@ class Broadcast(Client[M]):
     ) -> None:
         folder, client = cluster_folder(dir), _named_client(client)
         first = None if resume is None else _checked_id(resume)
-        self._native = _native.Broadcast(folder, client, seconds(timeout), first)
+        self._native = _native.Broadcast(folder, client, seconds(timeout), first, self._is_pipeline)
         super().__init__(Session(mode, self._native.close))
         self.client_id = client
 
@@ -118,8 +129,19 @@ class Broadcast(Client[M]):
         """
         return [RequestId(*fields) for fields in await self._run(self._native.unanswered())]
 
-    def listen(self, start: int | Literal["oldest", "now"] = "oldest") -> Stream[Message, M]:
-        """The ordered requests of all clients. An earlier listener of this client gets `Closed`."""
+    @operation
+    async def end(self) -> End:
+        """Finds the log's last message. It waits up to a second for servers that are slow."""
+        return End(*await self._run(self._native.end()))
+
+    def listen(
+        self, start: int | Literal["oldest", "now"] = "oldest", *, after: str | None = None
+    ) -> Stream[Message, M]:
+        """The ordered requests of all clients. An earlier listener of this client gets `Closed`.
+
+        With the `position` of a message as `after`, it ignores `start`, and goes on after that
+        message. It raises `MessageLost` or `TooOld` if the cluster no longer has that message.
+        """
         named: dict[object, int | None] = {"oldest": 0, "now": None}
         if start in named:
             first = named[start]
@@ -127,7 +149,7 @@ class Broadcast(Client[M]):
             first = start
         else:
             raise InvalidArgument(f"`start` is {start!r}; give 'oldest', 'now' or a number from 1")
-        begin = partial(self._native.listen, first)
+        begin = partial(self._native.listen, first, after)
         return Stream(self._session, begin, lambda raw: Message(**raw))._opened_if_blocking()
 
 
@@ -135,7 +157,7 @@ def new_session(dir: Folder | None = None, *, client: int | None = None) -> Requ
     """The id of the first request of a new session, for a sender that must survive being killed.
 
     Store it before you send, and pass the stored id as `broadcast(resume=)` at each start. The call
-    sends nothing and does not wait, so it serves asyncio too.
+    asks the servers for the client's last session, and blocks for up to 3 s.
     """
     return RequestId(*_native.new_session(cluster_folder(dir), _named_client(client)))
 

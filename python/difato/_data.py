@@ -132,7 +132,10 @@ class Reply:
 
 @dataclass(frozen=True)
 class Message:
-    """An ordered request. `time_us` is its delivery time, in microseconds since 1970."""
+    """An ordered request. `time_us` is its delivery time, in microseconds since 1970.
+
+    Store `position` together with the message's effect, and resume with `listen(after=)`.
+    """
 
     order: int
     client: int
@@ -140,6 +143,15 @@ class Message:
     count: int
     time_us: int
     payload: bytes
+    position: str
+
+
+@dataclass(frozen=True)
+class End:
+    """The order number of the log's last message. If it `may_be_early`, later ones may exist."""
+
+    last: int
+    may_be_early: bool
 
 
 @dataclass(frozen=True)

@@ -6,8 +6,9 @@ from ._arguments import REQUEST_SECONDS, STATUS_SECONDS, Folder, Time
 from ._clients import Broadcast, Connection, query_status
 from ._data import RequestId, ServerStatus
 from ._modes import Async
+from ._pipeline import Pipeline
 
-__all__ = ["broadcast", "connect", "status"]
+__all__ = ["broadcast", "connect", "pipeline", "status"]
 
 
 def connect(
@@ -26,6 +27,17 @@ def broadcast(
 ) -> Broadcast[Async]:
     """Like `difato.broadcast`, for `async with` or `await`."""
     return Broadcast(Async(), dir, client, timeout, resume)
+
+
+def pipeline(
+    dir: Folder | None = None,
+    *,
+    client: int | None = None,
+    timeout: Time = REQUEST_SECONDS,
+    resume: RequestId | None = None,
+) -> Pipeline[Async]:
+    """Like `difato.pipeline`, for `async with` or `await`."""
+    return Pipeline(Async(), dir, client, timeout, resume)
 
 
 async def status(

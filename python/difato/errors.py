@@ -87,3 +87,7 @@ class Full(Refused):
 
 class TooOld(Refused):
     """The history that a read, watch or listener needs is gone. Start from the current state."""
+
+
+class MessageLost(Refused):
+    """The log no longer has the message of a listener's position, as after a restore."""

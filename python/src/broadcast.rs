@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::{Client, ClientConfig};
+use client::{Client, ClientConfig, ClientError, Position, Reply};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
 use pyo3::prelude::*;
 use shared_registers::cluster::{Cluster, OperatorKeys, Paths, load_keys};
 use shared_registers::ids::{ClientId, OrderId, OrderNumber};
@@ -22,12 +24,22 @@ struct Message {
     count: u64,
     time_us: u64,
     payload: Vec<u8>,
+    position: String,
 }
 
 impl From<client::Message> for Message {
     fn from(message: client::Message) -> Message {
+        let position = message.position().to_string();
         let client::Message { order, client, session, count, time, payload } = message;
-        Message { order: order.0, client: client.0, session, count, time_us: time.0, payload }
+        Message {
+            order: order.0,
+            client: client.0,
+            session,
+            count,
+            time_us: time.0,
+            payload,
+            position,
+        }
     }
 }
 
@@ -40,8 +52,31 @@ pub(crate) fn id_fields(id: OrderId) -> IdFields {
 
 /// The id of the first request of a new session.
 #[pyfunction]
-pub(crate) fn new_session(dir: PathBuf, client: u32) -> Result<IdFields> {
-    Ok(id_fields(ClientConfig::load(&dir, client)?.new_session()))
+pub(crate) fn new_session(py: Python<'_>, dir: PathBuf, client: u32) -> Result<IdFields> {
+    let config = ClientConfig::load(&dir, client)?;
+    // This waits for the servers, so other threads must be able to go on.
+    Ok(id_fields(py.detach(|| config.new_session())))
+}
+
+type Answer = std::result::Result<Reply, ClientError>;
+
+/// A request of a pipeline. Its result can be awaited more than once.
+#[pyclass(frozen, module = "difato._native")]
+pub(crate) struct Pending(Owned<Shared<BoxFuture<'static, Answer>>>);
+
+#[pymethods]
+impl Pending {
+    fn is_done(&self) -> Result<bool> {
+        Ok(self.0.get()?.now_or_never().is_some())
+    }
+
+    fn result(&self) -> Result<Call> {
+        let pending = self.0.get()?;
+        Ok(Call::new(async move {
+            let reply = pending.await.map_err(Failure::of_request)?;
+            Ok((reply.order.0, reply.bytes))
+        }))
+    }
 }
 
 #[pyclass(frozen, module = "difato._native")]
@@ -50,8 +85,15 @@ pub(crate) struct Broadcast(Owned<Arc<Client>>);
 #[pymethods]
 impl Broadcast {
     #[new]
-    fn new(dir: PathBuf, client: u32, timeout: f64, resume: Option<IdFields>) -> Result<Broadcast> {
+    fn new(
+        dir: PathBuf,
+        client: u32,
+        timeout: f64,
+        resume: Option<IdFields>,
+        is_pipeline: bool,
+    ) -> Result<Broadcast> {
         let config = ClientConfig::load(&dir, client)?;
+        let config = if is_pipeline { config.in_pipeline() } else { config };
         let mut config = match resume {
             Some((client, session, count)) => config
                 .resume(OrderId { client: ClientId(client), session, count })
@@ -78,6 +120,20 @@ impl Broadcast {
         }))
     }
 
+    /// This does not wait, so no exception can come between sending a request and counting it.
+    fn submit(&self, payload: Vec<u8>) -> Result<Pending> {
+        let submitted = self.0.get()?.submit_without_waiting(payload);
+        Ok(Pending(Owned::new(async { submitted?.await }.boxed().shared())))
+    }
+
+    fn end(&self) -> Result<Call> {
+        let client = self.0.get()?;
+        Ok(Call::new(async move {
+            let end = client.end().await?;
+            Ok((end.last.0, end.may_be_early))
+        }))
+    }
+
     fn unanswered(&self) -> Result<Call> {
         let client = self.0.get()?;
         Ok(Call::new(async move {
@@ -85,14 +141,16 @@ impl Broadcast {
         }))
     }
 
-    /// `None` starts now, and 0 at the oldest message.
-    fn listen(&self, start: Option<u64>) -> Result<Call> {
+    /// `None` starts now, and 0 at the oldest message. A position `after` takes precedence.
+    fn listen(&self, start: Option<u64>, after: Option<&str>) -> Result<Call> {
         let client = self.0.get()?;
+        let after = after.map(str::parse::<Position>).transpose().map_err(Failure::invalid)?;
         Ok(Call::new(async move {
-            let messages = match start {
-                None => client.subscribe_now().await?.1,
-                Some(0) => client.subscribe_oldest(),
-                Some(order) => client.subscribe(OrderNumber(order)),
+            let messages = match (after, start) {
+                (Some(position), _) => client.subscribe_after(position).await?,
+                (None, None) => client.subscribe_now().await?.1,
+                (None, Some(0)) => client.subscribe_oldest(),
+                (None, Some(order)) => client.subscribe(OrderNumber(order)),
             };
             Ok(Source::new(messages, |messages| {
                 Call::new(async move { Ok(Message::from(messages.lock().await.next().await?)) })

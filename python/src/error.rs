@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use client::{ClientError, Outcome};
+use client::{ClientError, Outcome, ResumeError};
 use coordination_client::{Error, Refusal};
 use pyo3::prelude::*;
 use shared_registers::cluster::ConfigError;
@@ -76,7 +76,7 @@ impl From<ConfigError> for Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
         let class = match &error {
-            ClientError::Deadline(why) if why.private_order => {
+            ClientError::Deadline(why) if why.private_order || why.listen_only => {
                 return Failure::new("Denied", &error);
             }
             ClientError::Deadline(_) | ClientError::Gone(_) => "Unavailable",
@@ -87,6 +87,16 @@ impl From<ClientError> for Failure {
             ClientError::Replaced | ClientError::Closed => "Closed",
         };
         Failure::new(class, &error).uncertain(error.outcome() != Outcome::NotOrdered)
+    }
+}
+
+impl From<ResumeError> for Failure {
+    fn from(error: ResumeError) -> Failure {
+        match error {
+            ResumeError::Client(error) => error.into(),
+            ResumeError::Expired { .. } => Failure::new("TooOld", error),
+            _ => Failure::new("MessageLost", error),
+        }
     }
 }
 

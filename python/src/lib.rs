@@ -1,7 +1,8 @@
 //! `difato._native`, the private module below the Python package in `python/difato`.
 //!
-//! Python values go in, and futures of the Rust client libraries come out: see `call`. Nothing here
-//! waits for the network or releases the interpreter's lock. `difato/_native.pyi` has the types.
+//! Python values go in, and futures of the Rust client libraries come out: see `call`. Only
+//! `new_session` waits for the network, and releases the interpreter's lock. `difato/_native.pyi`
+//! has the types.
 
 #![forbid(unsafe_code)]
 
@@ -19,7 +20,7 @@ mod space;
 #[pyo3::pymodule(gil_used = true)]
 mod _native {
     #[pymodule_export]
-    use crate::broadcast::{Broadcast, new_session, status};
+    use crate::broadcast::{Broadcast, Pending, new_session, status};
     #[pymodule_export]
     use crate::call::{Call, Notifier, Source};
     #[pymodule_export]

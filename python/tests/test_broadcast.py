@@ -41,3 +41,41 @@ def test_the_wrong_kind_of_cluster_is_named(folder: Path, log_folder: Path) -> N
         difato.connect(log_folder)
     with difato.broadcast(folder, client=20) as client, pytest.raises(difato.Denied):
         client.listen().next()
+
+
+def test_a_pipeline_keeps_its_order_and_waits_at_its_end(log_folder: Path) -> None:
+    with difato.pipeline(log_folder, client=1) as pipeline:
+        first = pipeline.submit("0")
+        for number in range(1, 2000):
+            pipeline.submit(str(number))
+        start = first.result().order
+    assert pipeline.ordered == 2000
+    with difato.broadcast(log_folder, client=2) as client, client.listen(start) as messages:
+        assert [int(next(messages).payload) for _ in range(2000)] == list(range(2000))
+        assert client.end().last == start + 1999
+
+
+def test_a_pipeline_sends_nothing_after_a_payload_that_is_too_large(log_folder: Path) -> None:
+    async def main() -> None:
+        async with difato.aio.pipeline(log_folder, client=1) as pipeline:
+            first = await pipeline.submit("first")
+            await pipeline.submit(bytes(20 << 20))
+            with pytest.raises(difato.TooLarge) as failed:
+                await pipeline.submit("later")
+            with pytest.raises(difato.Unavailable, match="earlier request"):
+                await pipeline.send("later")
+            assert (pipeline.ordered, failed.value.may_have_happened) == (1, False)
+            assert (await pipeline.end()).last == (await first.result()).order
+
+    asyncio.run(main())
+
+
+def test_a_listener_resumes_after_a_position(log_folder: Path) -> None:
+    with difato.broadcast(log_folder, client=1) as client:
+        order, _ = client.send("one"), client.send("two")
+        position = client.listen(order).next().position
+        assert client.listen(after=position).next().payload == b"two"
+        with pytest.raises(difato.MessageLost):
+            client.listen(after=position + "0")
+        with pytest.raises(difato.InvalidArgument, match="position"):
+            client.listen(after=str(order))

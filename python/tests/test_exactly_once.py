@@ -48,8 +48,9 @@ def sent(home: Path) -> int:
 def heard(home: Path) -> int:
     """The order number that the listener has stored."""
     database = home / "listener.db"
-    has_table = query(database, "SELECT name FROM sqlite_master WHERE name = 'place'")
-    return sum(query(database, "SELECT number FROM place")) if has_table else 0
+    has_table = query(database, "SELECT name FROM sqlite_master WHERE name = 'progress'")
+    stored = query(database, "SELECT position FROM progress") if has_table else []
+    return sum(int(position.split(".")[0]) for position in stored)
 
 
 def effects(home: Path) -> list[bytes]:
@@ -149,10 +150,10 @@ def test_both_programs_stop_after_a_restore(tmp_path: Path) -> None:
     command("restore", home / "backup", "--dir", folder, "--keys", home / "old")
 
     with serving(folder):
-        # The programs are unchanged but for their patience.
-        said = run(LISTENER.replace("timeout=15", "timeout=1"), home)
-        assert said.returncode == 1 and "TimedOut" in said.stderr
+        said = run(LISTENER, home)
+        assert said.returncode == 1 and "MessageLost" in said.stderr
         append(home, ["later"])
+        # The sender is unchanged but for its patience.
         said = run(SENDER.replace("resume=", "timeout=1, resume="), home)
         assert said.returncode == 1 and "Unavailable" in said.stderr
 
@@ -161,7 +162,7 @@ def test_both_programs_stop_after_a_restore(tmp_path: Path) -> None:
         query(home / "sender.db", "DELETE FROM outbox")
         send("pay", "later")
         said = run(LISTENER, home)
-        assert said.returncode == 1 and "another message at the stored order number" in said.stderr
+        assert said.returncode == 1 and "MessageLost" in said.stderr
         heard_now = command("listen", "--dir", folder, "--client", "0", "--count", "3")
     assert heard_now.splitlines() == ["1 2 kept", "2 2 pay", "3 2 later"]
     assert effects(home) == [b"kept", b"pay"]

@@ -155,3 +155,18 @@ def test_a_wrong_id_is_named(log_folder: Path) -> None:
             difato.broadcast(log_folder, client=0, resume=resume)
     with pytest.raises(difato.ConfigError, match="no client id is named"):
         difato.new_session(log_folder)
+
+
+def test_a_pipeline_is_resumed_without_a_hole_or_a_duplicate(cluster: Cluster) -> None:
+    lines = [str(number) for number in range(600)]
+    with difato.pipeline(cluster.folder, client=0, timeout=SHORT_SECONDS) as pipeline:
+        for line in lines[:300]:
+            pipeline.submit(line)
+        pipeline.flush()
+        with cluster.paused(), pytest.raises(difato.Unavailable) as failed:
+            for line in lines[300:]:
+                pipeline.submit(line)
+    with difato.pipeline(cluster.folder, client=0, resume=failed.value.request_id) as again:
+        for line in lines[pipeline.ordered :]:
+            again.submit(line)
+    assert cluster.payloads() == lines

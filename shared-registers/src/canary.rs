@@ -99,6 +99,8 @@ pub enum Canary {
     R10FullRing,
     /// R10: a host that starts clears the mark although a peer is down.
     R10Restart,
+    /// K6: a host admits the requests of a client that may only listen.
+    K6AdmitsListener,
     /// L3: a host takes every request without a payload for a tick.
     L3AnyEmpty,
     /// E1: a ticket has the label of a request's MAC.

@@ -258,6 +258,9 @@ pub struct ClientKeys {
     pub orders: Vec<Secret>,
     /// Unused keys, by server. They stay, because release 0.7.0 refuses a file without them.
     pub replies: Vec<Secret>,
+    /// The client may only listen (K6). No server then accepts a signature of `signing`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub listen_only: bool,
 }
 
 /// The operator's key file.

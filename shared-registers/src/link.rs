@@ -86,7 +86,12 @@ impl<S: Read + Write> Link<S> {
 
     /// Whether a sender may add frames.
     pub fn has_room(&self) -> bool {
-        self.out.len() - self.sent < LINK_SEND_BYTES
+        self.queued() < LINK_SEND_BYTES
+    }
+
+    /// The bytes that wait to be written.
+    pub fn queued(&self) -> usize {
+        self.out.len() - self.sent
     }
 
     /// Whether bytes wait to be written.

@@ -1,5 +1,7 @@
-//! Tests where `difato listen` starts, and what it reports while the servers are unavailable.
+//! Tests where `difato listen` starts and stops, and what it reports while the servers are
+//! unavailable.
 
+use std::fs;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::process::Command;
@@ -8,8 +10,12 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use testing::processes::command::Running;
-use testing::processes::{Builder, Cluster, Role, path, until};
+use testing::processes::permit::Permit;
+use testing::processes::{Builder, Cluster, Role, path, until, until_ok};
 
+use crate::backup::{back_up, restore};
+use crate::pipelines::{assert_fails, shell};
+use crate::up::{interrupt, up};
 use crate::{DIFATO, difato};
 
 fn listen(cluster: &Cluster, more: &[&str]) -> Running {
@@ -122,4 +128,117 @@ fn a_listener_says_when_servers_do_not_answer_and_when_they_are_back() {
     until("it says so", || listener.stderr().contains("that is enough again"));
     send(&cluster, 1..=1);
     assert_eq!(listener.wait().done(), "1 0 1\n");
+}
+
+#[test]
+fn a_listener_starts_and_stops_by_number_and_by_time() {
+    let cluster = Builder::new(DIFATO).set("retain_messages", 100).start();
+    let heard = |flags: &str| shell(&cluster.folder, &format!("difato listen --raw {flags}")).run();
+    let lines = |first: u64, last| (first..=last).map(|n| format!("{n}\n")).collect::<String>();
+    assert_eq!(heard("--until now").done(), "");
+    // Messages of one batch share their time, so these ranges are sent one after the other.
+    [1..=210, 211..=240, 241..=300].into_iter().for_each(|range| send(&cluster, range));
+    cluster.ids().for_each(|id| cluster.await_delivered(id, 300));
+    let time = |order: u64| {
+        let line = listen(&cluster, &["--from", &order.to_string(), "--count", "1", "--json"]);
+        let line: serde_json::Value = serde_json::from_str(&line.wait().done()).unwrap();
+        let micros = line["time_us"].as_u64().unwrap();
+        format!("@{}.{:06}", micros / 1_000_000, micros % 1_000_000)
+    };
+    for (flags, first, last, notice) in [
+        ("--last 3 --until now".to_owned(), 298, 300, ""),
+        ("--last 0 --until now".into(), 301, 300, ""),
+        ("--last 150 --until now".into(), 201, 300, "message 151 has expired"),
+        (format!("--since {} --until {}", time(211), time(240)), 211, 240, ""),
+        (format!("--since {} --until now", time(241)), 241, 300, ""),
+        ("--since 1day --until now".into(), 201, 300, "may have expired"),
+        ("--since 2999-01-01T00:00:00Z --until now".into(), 301, 300, ""),
+        ("--from 299 --until @$(($(date +%s) + 2))".into(), 299, 300, ""),
+        ("--from 301 --until now".into(), 301, 300, ""),
+    ] {
+        let said = heard(&flags);
+        assert!(said.stderr.contains(notice), "{said}");
+        assert_eq!(said.done(), lines(first, last), "{flags}");
+    }
+    assert_fails(&heard("--from 302 --until now"), 2, "ends at 300, before message 302");
+    assert_fails(&heard("--since -1s --until 1h"), 2, "--since is later than --until");
+}
+
+#[test]
+fn a_listener_says_that_a_restored_log_ends_before_its_number_and_waits() {
+    let _permit = Permit::wait();
+    let folder = &Builder::new(DIFATO).init();
+    let running = up(folder);
+    shell(folder, "seq 12 | difato send --lines").run().done();
+    let (backup, _) = back_up(folder, "backup");
+    shell(folder, "seq 13 102 | difato send --lines").run().done();
+    interrupt(running);
+    restore(folder, &[&backup]);
+    let running = up(folder);
+    let listener = shell(folder, "exec difato listen --from 103 --count 1").spawn();
+    until("it says so", || listener.stderr().contains("at 12, before message 103; waiting"));
+    shell(folder, "seq 13 103 | difato send --lines").run().done();
+    assert!(listener.wait().done().ends_with(" 103\n"));
+    interrupt(running);
+}
+
+/// Restarts host 2 with wrong addresses for the others. It is the one that dials, so it stays
+/// alone, and its guest still takes connections. The others keep their open link.
+fn cut_off_host_2(cluster: &mut Cluster) {
+    let file = cluster.folder.paths().cluster_toml();
+    let mut text = fs::read_to_string(&file).unwrap();
+    for server in &cluster.folder.description().servers[..2] {
+        let (right, ip) = (server.trusted, server.trusted.ip());
+        text = text.replace(&format!("\"{right}\""), &format!("\"{ip}:1\""));
+    }
+    cluster.kill(Role::Host, 2);
+    fs::write(&file, text).unwrap();
+    cluster.start(Role::Host, 2);
+}
+
+/// The guest of server 2 answers with an old number, and that of server 1 answers late.
+#[test]
+fn now_is_not_the_end_of_a_server_that_is_cut_off() {
+    let mut cluster = Builder::new(DIFATO).start();
+    send(&cluster, 1..=1);
+    cluster.await_delivered(2, 1);
+    cut_off_host_2(&mut cluster);
+    send(&cluster, 2..=5001);
+    assert_eq!(cluster.status(2).delivered.0, 1);
+    // On a loaded machine, the late answer can take more than the second that the listener waits.
+    let listener = until_ok("a listener is certain of the end", || {
+        cluster.pause(Role::Guest, 1);
+        let before = cluster.counter(0, "brief_statuses");
+        let listener = listen(&cluster, &["--from", "now", "--count", "1"]);
+        until("it has asked again, or has begun", || {
+            cluster.counter(0, "brief_statuses") >= before + 5
+                || listener.stderr().contains("listening")
+        });
+        cluster.resume(Role::Guest, 1);
+        until("it listens", || listener.stderr().contains("listening"));
+        let said = listener.stderr();
+        if said.contains("not all servers have confirmed") { Err(said) } else { Ok(listener) }
+    });
+    send(&cluster, 5002..=5002);
+    assert_eq!(listener.wait().done(), "5002 0 5002\n");
+    cluster.kill(Role::Guest, 2);
+    let said = listen(&cluster, &["--last", "0", "--until", "now"]).wait();
+    assert!(
+        said.stderr.contains("not all servers have confirmed that the log ends at 500"),
+        "{said}"
+    );
+}
+
+#[test]
+fn a_listener_with_a_time_out_gives_up_when_the_servers_hang_or_are_gone() {
+    let mut cluster = Builder::new(DIFATO).start();
+    send(&cluster, 1..=1);
+    let listener = listen(&cluster, &["--timeout", "6s"]);
+    until("it is connected", || !listener.stdout().is_empty());
+    cluster.ids().for_each(|id| cluster.pause(Role::Guest, id));
+    let said = listener.wait();
+    assert!(said.code == Some(1) && said.stderr.contains("have been away for 6s"), "{said}");
+    cluster.kill_all();
+    let said = listen(&cluster, &["--timeout", "0.5", "--last", "1"]).wait();
+    assert!(said.code == Some(1) && said.stderr.contains("connected to 0 of 3"), "{said}");
 }

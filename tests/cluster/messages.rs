@@ -48,7 +48,7 @@ mod listener {
     /// What a listener has on its disk.
     #[derive(Default)]
     pub(super) struct Disk {
-        place: Option<Place>,
+        position: Option<String>,
         pub(super) effects: Vec<String>,
     }
 
@@ -57,13 +57,15 @@ mod listener {
     pub(super) fn run(folder: &super::Folder, disk: &mut Disk, count: usize) -> String {
         let ended = super::runtime().block_on(async {
             let client = Client::connect(super::config(folder, 1));
-            let commit = listen(&client, disk.place, |place, payload| {
+            let commit = listen(&client, disk.position.clone(), |position, payload| {
                 super::survives(disk.effects.len() < count)?;
                 disk.effects.push(String::from_utf8_lossy(payload).into());
-                disk.place = Some(place);
+                disk.position = Some(position.to_owned());
                 Ok(())
             });
-            timeout(testing::processes::PATIENCE, commit).await.expect("the listener waits")
+            tokio::time::timeout(testing::processes::PATIENCE, commit)
+                .await
+                .expect("the listener waits")
         });
         ended.unwrap_err().to_string()
     }
@@ -118,6 +120,16 @@ fn a_sender_and_a_listener_that_lose_commits_let_each_message_take_effect_once()
 }
 
 #[test]
+fn the_sender_goes_on_after_a_send_with_a_fast_clock() {
+    let cluster = Builder::new(DIFATO).start();
+    // The session's number is all that a clock gives a request.
+    let in_an_hour = std::time::UNIX_EPOCH.elapsed().unwrap().as_micros() + 3_600_000_000;
+    assert_eq!(send(&cluster.folder, &["--resume", &format!("{in_an_hour}.1-1"), "fast"]), "1\n");
+    sender::run(config(&cluster.folder, 2), &["a", "b"], &mut None, NEVER).unwrap();
+    assert_eq!(send(&cluster.folder, &["end"]), "4\n");
+}
+
+#[test]
 fn a_listener_notices_that_a_restore_has_reused_its_order_number() {
     let _permit = Permit::wait();
     let folder = &Builder::new(DIFATO).init();
@@ -134,7 +146,7 @@ fn a_listener_notices_that_a_restore_has_reused_its_order_number() {
     // Even the sender and the payload are the same, so only the id and the time can tell.
     assert_eq!(send(folder, &["pay", "more"]), "2\n3\n");
     let said = listener::run(folder, &mut disk, NEVER);
-    assert!(said.contains("another message at the stored order number"), "{said}");
+    assert!(said.contains("no longer has the position's message 2"), "{said}");
     assert_eq!(disk.effects, ["kept", "pay"]);
     interrupt(running);
 }

@@ -93,3 +93,18 @@ fn clients_of_the_previous_release_work_on_new_servers_and_know_that_they_must_e
     let said = command(old, folder, "put password secret").run();
     assert!(said.stderr.contains("it is encrypted, and its key file"), "{said}");
 }
+
+#[test]
+#[ignore = "needs the programs of the previous release: see .ci/previous-release"]
+fn k6_a_listen_only_client_waits_for_the_last_upgraded_server() {
+    let (_permit, old) = (Permit::wait(), &old());
+    let folder = &weak_settings::init_with_old_defaults("log");
+    for (last, code) in [(old.as_str(), 2), (DIFATO, 0)] {
+        let servers = start(folder, [DIFATO, DIFATO, last], "");
+        await_healthy(old, folder);
+        let said = command(DIFATO, folder, "client add --listen-only").run();
+        assert_eq!(said.code, Some(code), "{said}");
+        assert_eq!(said.stderr.contains("server 2 runs an earlier release"), code == 2, "{said}");
+        drop(servers.map(stop));
+    }
+}

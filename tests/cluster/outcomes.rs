@@ -74,20 +74,24 @@ fn after_a_later_session_nobody_knows_and_the_command_says_so() {
     let messages = ["one", "two", "three"];
     let said = send_unanswered(&cluster, &messages);
     restore_quorum(&mut cluster);
-    cluster.folder.command("send", &["--client", "0", "later"]).done();
+    let later = cluster.folder.command("send", &["--client", "0", "later"]).done();
+    let later: u64 = later.trim().parse().unwrap();
     let more = [&["--client", "0"], &messages[..], &["four"], &resume_flags(&said)].concat();
     let said = cluster.folder.command("send", &more);
     assert_eq!((said.code, said.stdout.as_str()), (Some(1), ""), "{said}");
-    for words in ["whether messages 1 to 3 were ordered stays unknown", "--skip 3", "later session"]
+    for words in
+        ["whether messages 1 to 3 were ordered stays unknown", "find your last", "later session"]
     {
         assert!(said.stderr.contains(words), "{words}: {said}");
     }
-    // The later messages were never sent, so they can be sent now.
-    let rest = [&["--client", "0"], &messages[..], &["four"], &resume_flags(&said)].concat();
-    let order: u64 = cluster.folder.command("send", &rest).done().trim().parse().unwrap();
-    let payloads = payloads(&cluster, order);
-    assert_eq!(payloads.iter().filter(|payload| *payload == "four").count(), 1);
-    assert!(messages.iter().all(|m| payloads.iter().filter(|p| p == m).count() <= 1));
+    // No number is right without a look at the log, so the advice names none.
+    assert!(!said.stderr.contains("--skip 3"), "{said}");
+    let skip = (later - 1).to_string();
+    let rest = [&["--client", "0", "--skip", &skip], &messages[..], &["four"]].concat();
+    cluster.folder.command("send", &rest).done();
+    let mut payloads = payloads(&cluster, 5);
+    payloads.retain(|payload| payload != "later");
+    assert_eq!(payloads, ["one", "two", "three", "four"]);
 }
 
 #[test]

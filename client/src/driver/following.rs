@@ -136,6 +136,7 @@ impl Driver {
         self.session.follow(self.micros_at(now), cluster, config.order_keys.clone());
         self.reading.follow(&config);
         self.news.follow(n);
+        self.ending.search.follow(n);
         self.polling = Polling::new(n);
         self.presences.clear();
         if let Some(listening) = &mut self.listening {

@@ -77,6 +77,7 @@ impl Driver {
         is_lane(self.session.session()).then(|| ClientConfig {
             lane: Some(Fallback::Refuse),
             full_window: false,
+            is_pipeline: false,
             resume: None,
             dir: None,
             // The second lane cannot know how much of the link this client takes, so it must not

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use protocol::listener::{self, Listener, ListenerConfig, Start};
 use protocol::messages::ToServer;
 use shared_registers::ids::{Micros, OrderNumber, ServerId};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::{Driver, micros};
@@ -27,29 +27,14 @@ pub(super) struct Listening {
     /// The servers that have refused the subscription, because the application keeps its requests
     /// private (N3).
     pub(super) refused: BTreeSet<ServerId>,
-    /// Receives the first order number of the subscription.
-    begun: Option<oneshot::Sender<OrderNumber>>,
     sink: mpsc::UnboundedSender<Result<Message, ClientError>>,
 }
 
-impl Listening {
-    /// Tells the subscriber its first order number, once that is known.
-    pub(super) fn report_start(&mut self) {
-        if self.listener.has_begun()
-            && let Some(begun) = self.begun.take()
-        {
-            // The caller may have stopped waiting.
-            let _ = begun.send(self.listener.next());
-        }
-    }
-}
-
 impl Driver {
-    /// Starts a subscription. `begun` receives its first order number once that is known.
+    /// Starts a subscription.
     pub(crate) fn subscribe(
         &mut self,
         start: Start,
-        begun: Option<oneshot::Sender<OrderNumber>>,
         sink: mpsc::UnboundedSender<Result<Message, ClientError>>,
         now: Instant,
     ) {
@@ -60,7 +45,7 @@ impl Driver {
         let config = ListenerConfig { n, f, cluster, from, fetch };
         let listener = Listener::starting(config, start);
         self.end_listening(Some(ClientError::Replaced));
-        self.listening = Some(Listening { listener, refused: BTreeSet::new(), begun, sink });
+        self.listening = Some(Listening { listener, refused: BTreeSet::new(), sink });
         let room = listener::Input::Room { messages: WAITING_MESSAGES, bytes: WAITING_BYTES };
         self.step_listener(room, now);
         for server in ServerId::all(n) {
@@ -93,7 +78,6 @@ impl Driver {
         let now = self.micros_at(now);
         if let Some(listening) = &mut self.listening {
             listening.listener.step(now, input, &mut self.listener_outputs);
-            listening.report_start();
         }
     }
 

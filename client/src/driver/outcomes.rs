@@ -62,8 +62,46 @@ impl Driver {
         ClientError::Deadline(Box::new(NoAnswer { no_lane: Some(why), ..self.no_answer(&[]) }))
     }
 
+    /// Why this client takes no new request, if it takes none.
+    pub(super) fn refuse_request(&self) -> Option<ClientError> {
+        if self.config.is_listen_only {
+            // The hosts would refuse the request too, but it could cost a sequencer its term (K6).
+            let no_answer = NoAnswer { listen_only: true, ..self.no_answer(&[]) };
+            return Some(ClientError::Deadline(Box::new(no_answer)));
+        }
+        self.pipeline.is_closed.then(|| self.after_failure())
+    }
+
+    /// The error for a request of a pipeline in which an earlier request has failed.
+    pub(super) fn after_failure(&self) -> ClientError {
+        let outcome = self.outcome_of_unsent(None);
+        ClientError::Deadline(Box::new(NoAnswer {
+            outcome,
+            after_failure: true,
+            ..self.no_answer(&[])
+        }))
+    }
+
+    /// The outcome of a request that this client has not sent. If it resumes a session, an earlier
+    /// process may have.
+    fn outcome_of_unsent(&self, ticket: Option<Ticket>) -> Outcome {
+        let Some(first) = self.config.resume else { return Outcome::NotOrdered };
+        // Only a pipeline gives every ticket a count. Other clients drop some requests.
+        let ticket = ticket.filter(|_| self.config.is_pipeline);
+        let id = ticket.map(|ticket| OrderId { count: first.count + (ticket.0 - 1), ..first });
+        Outcome::Unknown { id }
+    }
+
+    /// Whether `f + 1` servers agree on the request's order number.
+    pub(super) fn is_agreed(&self, ticket: Ticket) -> bool {
+        self.session.unanswered().any(|order| order.ticket == ticket && order.agreed.is_some())
+    }
+
     /// Fails a request with a deadline error that includes its outcome.
     pub(super) fn expire(&mut self, ticket: Ticket, now: Instant) {
+        if self.pipeline.is_void(ticket) && !self.is_agreed(ticket) {
+            return self.answer(ticket, Err(self.after_failure()));
+        }
         let order = self.session.unanswered().find(|order| order.ticket == ticket);
         let said = order.as_ref().map(|order| &order.said[..]).unwrap_or_default();
         let left = self.queue.deadline_of(ticket).map(|deadline| deadline - now);
@@ -78,13 +116,38 @@ impl Driver {
             // A request that was sent cannot be withdrawn, and may still be ordered.
             Some(order) if !self.withdraw(ticket, now) => Outcome::Unknown { id: Some(order.id) },
             // The request was just withdrawn, or the session never got it.
-            _ => Outcome::NotOrdered,
+            _ => self.outcome_of_unsent(Some(ticket)),
         };
         // The caller may resend the request from another process, so the lane must outlive this one
         // (M4).
         self.may_be_resumed |= outcome != Outcome::NotOrdered;
         let error = ClientError::Deadline(Box::new(NoAnswer { outcome, delivered, ..no_answer }));
         self.answer(ticket, Err(error));
+    }
+
+    /// Fails all requests and the subscription if more than `f` servers hold different keys. One of
+    /// those servers is correct, so waiting would not help. Fewer servers could all be lying.
+    pub(super) fn fail_on_wrong_keys(&mut self, now: Instant) {
+        if self.queue.is_empty() && self.listening.is_none() && self.ending.caller.is_none() {
+            return;
+        }
+        let servers = self.connections.iter().filter(|c| c.has_wrong_key()).count();
+        if servers > self.config.f {
+            let (n, key_file) = (self.connections.len(), self.config.key_file.clone());
+            let error = ClientError::WrongKey { servers, n, key_file };
+            // Newest first, because withdrawing a request renumbers the later ones.
+            while let Some(ticket) = self.queue.newest() {
+                if self.is_agreed(ticket) {
+                    // Its outcome is known, which the error about the keys would hide.
+                    self.expire(ticket, now);
+                } else {
+                    self.withdraw(ticket, now);
+                    self.answer(ticket, Err(error.clone()));
+                }
+            }
+            self.finish_end_search(Err(error.clone()));
+            self.end_listening(Some(error));
+        }
     }
 
     /// Withdraws a request if it is unsent, so that it is never ordered. Returns whether it did.
@@ -106,8 +169,18 @@ impl Driver {
 
     /// The requests that were sent and have no answer, in sending order.
     pub(crate) fn unanswered(&self) -> Vec<OrderId> {
+        let now = || self.sent_without_answer().map(|(_, id)| id).collect();
+        self.pipeline.unanswered().unwrap_or_else(now)
+    }
+
+    pub(super) fn sent_without_answer(&self) -> impl Iterator<Item = (Ticket, OrderId)> {
         let open = self.session.unanswered().filter(|order| order.sent && order.agreed.is_none());
-        open.map(|order| order.id).collect()
+        open.map(|order| (order.ticket, order.id))
+    }
+
+    /// The last request of this client that `f + 1` servers confirm. Only a resumed session asks.
+    pub(crate) fn last_delivered(&self) -> Option<(u64, u64)> {
+        self.session.last_delivered()
     }
 
     /// Which servers are connected, and whether other processes with this key are in the way.
@@ -144,6 +217,8 @@ impl Driver {
             lost: false,
             lost_messages: None,
             private_order: false,
+            after_failure: false,
+            listen_only: false,
             no_lane: None,
             delivered: None,
             key_file: self.config.key_file.clone(),

@@ -21,10 +21,11 @@ use shared_registers::ids::OrderId;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::Reply;
 use crate::config::ClientConfig;
 use crate::error::ClientError;
 use crate::limits::DROPPED_CALLS;
-use crate::{Reply, Trail};
+use crate::trail::Trail;
 
 /// A request without an answer.
 pub(crate) struct Request {
@@ -66,6 +67,9 @@ pub(super) struct RequestQueue {
     free_bytes: usize,
     /// When this ticket is issued, the requests of dropped calls are removed.
     sweep_at: Ticket,
+    /// Whether an unsent request is dropped when its caller stops waiting. In a pipeline it is not,
+    /// because the later requests would be ordered without it.
+    may_drop: bool,
 }
 
 impl RequestQueue {
@@ -78,6 +82,7 @@ impl RequestQueue {
             free_slots: config.max_in_flight,
             free_bytes: config.max_bytes_in_flight,
             sweep_at: Ticket(DROPPED_CALLS),
+            may_drop: !config.is_pipeline,
         }
     }
 
@@ -110,6 +115,10 @@ impl RequestQueue {
         self.requests.is_empty()
     }
 
+    pub(super) fn contains(&self, ticket: Ticket) -> bool {
+        self.requests.contains_key(&ticket)
+    }
+
     pub(super) fn oldest(&self) -> Option<Ticket> {
         self.requests.keys().next().copied()
     }
@@ -138,7 +147,9 @@ impl RequestQueue {
 
     /// The requests whose callers have stopped waiting, newest first.
     pub(super) fn dropped(&self) -> Vec<Ticket> {
-        let dropped = self.requests.iter().rev().filter(|(_, request)| request.answer.is_closed());
+        let newest_first = self.requests.iter().rev();
+        let dropped =
+            newest_first.filter(|(_, request)| self.may_drop && request.answer.is_closed());
         dropped.map(|(ticket, _)| *ticket).collect()
     }
 
@@ -177,7 +188,7 @@ impl RequestQueue {
         }
         let mut dropped = Vec::new();
         for (&ticket, next) in self.requests.range_mut((Excluded(self.last_slotted), Unbounded)) {
-            if next.answer.is_closed() {
+            if self.may_drop && next.answer.is_closed() {
                 dropped.push(ticket);
             } else if self.free_slots > 0 && self.free_bytes >= next.bytes {
                 self.last_slotted = ticket;
@@ -217,7 +228,7 @@ impl RequestQueue {
         let ready = (Excluded(self.given), Included(self.last_slotted));
         self.requests.range_mut(ready).filter_map(|(&ticket, next)| {
             self.given = ticket;
-            if next.answer.is_closed() {
+            if self.may_drop && next.answer.is_closed() {
                 dropped.push(ticket);
                 return None;
             }

@@ -65,7 +65,6 @@ impl Driver {
         let now = self.micros_at(now);
         if let Some(listening) = &mut self.listening {
             listening.listener.renewed(now, server, &mut self.listener_outputs);
-            listening.report_start();
         }
     }
 }

@@ -16,7 +16,12 @@ fn config() -> ClientConfig {
     let server = |id| ServerAddresses { id, trusted: nobody, payload: nobody };
     let cluster = Cluster::new(ClusterId([3; 32]), 1, 1, "echo", (0..3).map(server).collect());
     let key = |id| Secret::new([id; 32]);
-    let keys = ClientKeys { signing: key(9), orders: vec![key(1); 3], replies: vec![key(2); 3] };
+    let keys = ClientKeys {
+        signing: key(9),
+        orders: vec![key(1); 3],
+        replies: vec![key(2); 3],
+        listen_only: false,
+    };
     let config = ClientConfig::new(&cluster, ClientId(0), &keys).unwrap();
     ClientConfig { max_in_flight: 4, ..config }
 }
@@ -35,7 +40,7 @@ async fn submit(driver: &mut Driver, load: &Arc<AtomicUsize>, wait: Duration) ->
         slot_waiter: None,
         bytes,
         load,
-        trail: crate::Trail::default(),
+        trail: crate::trail::Trail::default(),
         logged_as: None,
     };
     driver.enqueue(request, Instant::now());

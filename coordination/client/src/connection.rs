@@ -218,7 +218,7 @@ impl Coordination {
     }
 
     /// Which servers are absent, and the term. `None` once the connection is closed.
-    pub async fn survey(&self) -> Option<client::Survey> {
+    pub async fn survey(&self) -> Option<client::admin::Survey> {
         self.0.driver.transport.client().ok()?.survey().await
     }
 

@@ -6,11 +6,11 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use client::Fallback;
-use client::directory::Directory;
+use client::directory::{self, Directory};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::stat::{major, minor};
@@ -25,6 +25,35 @@ type Use = (u32, u64, u64);
 
 /// One entry for each [`Claim`].
 static USES: Mutex<Vec<Use>> = Mutex::new(Vec::new());
+
+/// The client that a connection without an id would get. Other processes prefer other clients
+/// while this value exists.
+pub struct ChosenClient(Claim);
+
+impl ChosenClient {
+    /// Chooses among the key files in `dir`, as [`Config::load`](crate::Config::load) does. A
+    /// client that can send is preferred if `wants_to_send` is set.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`], if no client above 0 has a key file there.
+    pub fn choose(dir: &Path, wants_to_send: bool) -> Result<ChosenClient> {
+        let paths = Paths::new(dir);
+        let changes = directory::load(&paths)?;
+        let fits = |client| {
+            let keys = || load_keys::<ClientKeys>(&paths.client_keys(client));
+            !wants_to_send || !keys().is_ok_and(|keys| keys.listen_only)
+        };
+        // If no client fits, the first request explains why.
+        let claim = Claim::any_of(&paths, &changes, fits).or_else(|_| Claim::any(&paths, &changes));
+        claim.map(ChosenClient)
+    }
+
+    /// The client's id.
+    pub fn id(&self) -> u32 {
+        self.0.client.0
+    }
+}
 
 /// A connection's use of a key file.
 pub(crate) struct Claim {
@@ -46,8 +75,18 @@ impl Claim {
     /// Claims the key file of the smallest free client above 0 that is not known to be revoked. If
     /// none is free, shares the smallest.
     pub(crate) fn any(paths: &Paths, changes: &Directory) -> Result<Claim> {
+        Claim::any_of(paths, changes, |_| true)
+    }
+
+    fn any_of(
+        paths: &Paths,
+        changes: &Directory,
+        fits: impl Fn(ClientId) -> bool,
+    ) -> Result<Claim> {
         let (mut shared, mut first_problem) = (None, None);
-        for client in present(paths).into_iter().filter(|id| !changes.revoked.contains(&id.0)) {
+        for client in
+            present(paths).into_iter().filter(|id| !changes.revoked.contains(&id.0) && fits(*id))
+        {
             match Claim::open(paths, client, false) {
                 Ok(claim) if claim.lock.is_ok() => return Ok(claim),
                 Ok(claim) => shared = shared.or(Some(claim)),

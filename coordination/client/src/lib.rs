@@ -225,7 +225,8 @@ pub mod failure {
     #[doc(inline)]
     pub use client::admin::Ignored;
     #[doc(no_inline)]
-    pub use client::{ClientError, Reach, ServerAccount, Survey};
+    pub use client::admin::Survey;
+    pub use client::{ClientError, Reach, ServerAccount};
     #[doc(inline)]
     pub use coordination::{
         Action, Capacity, Measure, Mistake, Taken, encryption::Forgery, session::Loss,
@@ -245,6 +246,7 @@ pub mod admin {
 
     pub use crate::changing::{has_right, users};
     pub use crate::conversion::{Conversion, Converted};
+    pub use crate::identity::ChosenClient;
     pub use crate::import::Import;
     pub use crate::secrets::sealing_key;
 }
@@ -254,7 +256,10 @@ pub mod admin {
 /// A front end such as the etcd API needs them. Most programs do not.
 pub mod raw {
     #[doc(no_inline)]
-    pub use client::{ClientConfig, Delays, Trail};
+    pub use client::{
+        ClientConfig,
+        admin::{Delays, Trail},
+    };
     #[doc(inline)]
     pub use coordination::kept_buffer::KeptBuffer;
     #[doc(inline)]

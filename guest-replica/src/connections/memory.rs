@@ -42,12 +42,16 @@ impl Connections {
         }
     }
 
-    /// Brings the sum of a connection's party up to date, and returns that party.
-    fn measure(&mut self, token: Token) -> Option<Party> {
+    /// Brings the sums that include a connection up to date, and returns its party.
+    pub(super) fn measure(&mut self, token: Token) -> Option<Party> {
         let connection = self.table.get_mut(&token)?;
         let inbox = if connection.inbox.is_empty() { 0 } else { connection.inbox_bytes };
         let (party, bytes) = (connection.party, connection.link.capacity() + inbox);
         let before = std::mem::replace(&mut connection.bytes, bytes);
+        if let Some(budget) = connection.budget {
+            let sum = &mut self.budget_bytes[budget as usize];
+            *sum = *sum + bytes - before;
+        }
         let account = self.account_mut(party)?;
         account.bytes = account.bytes + bytes - before;
         Some(party)

@@ -142,8 +142,12 @@ impl Guest<'_> {
                 return Receipt::Other;
             }
             // Queue nothing more for a client that does not read its replies.
-            ToServer::FetchReply { .. } | ToServer::FetchDelivery { .. }
-                if !self.connections.has_room(token) =>
+            ToServer::FetchReply { .. } if !self.connections.has_room(token) => {
+                self.counters.dropped_replies += 1;
+                return Receipt::Other;
+            }
+            ToServer::FetchDelivery { .. }
+                if !self.connections.has_room_for_fetch(token, self.now) =>
             {
                 self.counters.dropped_replies += 1;
                 return Receipt::Other;

@@ -185,11 +185,15 @@ impl port::Connections for Io<'_> {
     }
 
     fn has_room(&self, to: Token) -> bool {
-        self.connections.has_room(to)
+        self.connections.has_room_for_delivery(to)
+    }
+
+    fn max_payload_bytes(&self) -> usize {
+        self.connections.max_payload_bytes()
     }
 
     fn send(&mut self, to: Token, message: ToClient) {
-        match (self.connections.send(to, &message), message) {
+        match (self.connections.send_to_listener(to, &message, false), message) {
             (Some(bytes), ToClient::Delivery(_)) => {
                 self.counters.deliveries_sent += 1;
                 self.counters.delivery_bytes_sent += bytes;
@@ -226,7 +230,10 @@ impl Io<'_> {
 
     /// Returns whether the connection took the reply.
     fn reply(&mut self, token: Token, message: &ToClient) -> bool {
-        let sent = self.connections.send(token, message);
+        let sent = match message {
+            ToClient::Delivery(_) => self.connections.send_to_listener(token, message, true),
+            _ => self.connections.send(token, message),
+        };
         match sent {
             Some(bytes) => {
                 self.counters.replies_sent += 1;

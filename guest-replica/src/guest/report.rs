@@ -161,6 +161,7 @@ impl Guest<'_> {
             ("crash_note", self.observed.crash.map_or(0, CrashNote::encode)),
             ("has_panicked", self.observed.has_panicked.into()),
             ("erased_through", self.erasure.done_through().0),
+            ("listener_buffer_bytes", self.connections.listener_bytes() as u64),
             ("not_voting", voters.not_voting()),
             ("term_left", left.into()),
             // The commands of release 0.7.0 take a missing counter for 1.

@@ -326,6 +326,9 @@ counters! {
             "Subscriptions and fetches count.";
         connections: Gauge, Clients, "0.1",
             "Open incoming connections";
+        listener_buffer_bytes: Gauge, Clients, "0.8",
+            "Memory in the buffers of all listeners",
+            "From 24 MiB on, stalled listeners get nothing more.";
         accepts_fixed_keys: Gauge, Clients, "0.3",
             "Always 0: the guest accepts only keys that expire";
         forwards_known: Event, Forwarding, "0.1",

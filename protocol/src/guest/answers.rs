@@ -10,7 +10,7 @@ use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId};
 
 use super::{Action, Connection, Core, Guest, Receipt};
 use crate::lanes::{LAST, PROBE};
-use crate::messages::{OrderMessage, Refusal, ToClient, ToGuest, ToServer};
+use crate::messages::{Body, Delivery, OrderMessage, Refusal, ToClient, ToGuest, ToServer};
 use crate::replica::{Input, Lookup};
 use crate::roster::slots::Standing;
 use crate::signing::Forged;
@@ -134,10 +134,16 @@ impl Guest<'_> {
         self.replica().map_or(OrderNumber(0), |replica| self.held.last(replica.last_delivered()))
     }
 
-    pub(super) fn on_writable(&mut self, on: Connection, out: &mut Vec<Action>) {
+    pub(super) fn on_writable(&mut self, on: Connection, max_bytes: usize, out: &mut Vec<Action>) {
         let Some(replica) = self.core.replica() else { return };
         let (last, bytes) = (self.last_visible(), replica.sends_payloads(self.held.waits()));
-        let next = self.subscriptions.take_next(on, last, |order| replica.delivery(order, bytes));
+        let lookup = |order| match replica.delivery(order, bytes) {
+            Lookup::Found(ToClient::Delivery(Delivery {
+                payload: Body::Here(payload), ..
+            })) if payload.len() > max_bytes => replica.delivery(order, false),
+            found => found,
+        };
+        let next = self.subscriptions.take_next(on, last, lookup);
         out.extend(next.map(|message| Action::Reply(on, message)));
     }
 

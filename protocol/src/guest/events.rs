@@ -40,8 +40,8 @@ pub enum Event<'a> {
     Stored(Checkpoint),
     /// The result of [`Action::Load`]; `None` if the store lacks this digest.
     Loaded(Digest, Option<Bytes>),
-    /// A subscriber's connection has room for one delivery.
-    Writable(Connection),
+    /// A subscriber's connection has room for one delivery, with at most so many bytes of payload.
+    Writable(Connection, usize),
     /// The next record of a stream. The guest must be [ready](super::Guest::can_read) for it.
     Record(Record<'a>),
     /// The host has reclaimed the next record of this stream.

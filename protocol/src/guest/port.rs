@@ -56,6 +56,10 @@ pub trait Connections {
     fn is_open(&self, to: Connection) -> bool;
     /// Whether the connection can take a message now.
     fn has_room(&self, to: Connection) -> bool;
+    /// The longest payload that a delivery may carry now. Listeners fetch longer ones.
+    fn max_payload_bytes(&self) -> usize {
+        usize::MAX
+    }
     /// Sends a delivery or `TOO_OLD`.
     fn send(&mut self, to: Connection, message: ToClient);
 }
@@ -260,7 +264,7 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
         for &(on, _) in &ready {
             for _ in 0..DELIVERIES_PER_TURN {
                 if connections.has_room(on) {
-                    self.step(Event::Writable(on));
+                    self.step(Event::Writable(on, connections.max_payload_bytes()));
                 } else if !connections.is_open(on) {
                     self.step(Event::Closed(on));
                 }

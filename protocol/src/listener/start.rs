@@ -1,20 +1,15 @@
-//! Finds a listener's first order number from `STATUS` and `TOO_OLD` answers, if the caller gave
-//! none.
+//! Finds a listener's first order number from `STATUS` and `TOO_OLD` answers, if the caller wants
+//! the oldest message.
 //!
-//! **Now.** The listener asks every server for its last delivery, and starts after the `f + 1`-th
-//! highest answer. A correct server has delivered at least that much, so the listener misses
-//! nothing that is ordered after [`Listener::has_begun`]. It may start a little early if servers
-//! lag.
-//!
-//! **Oldest.** The listener asks for message 1 and learns the oldest retained message. In a busy
-//! cluster that message expires before the next query, so the listener asks twice. If the oldest
-//! message advances, the listener skips about one second's worth, and more after each failed
-//! attempt. It never skips beyond the last delivery.
+//! The listener asks for message 1 and learns the oldest retained message. In a busy cluster that
+//! message expires before the next query, so the listener asks twice. If the oldest message
+//! advances, the listener skips about one second's worth, and more after each failed attempt. It
+//! never skips beyond the last delivery.
 
 use shared_registers::crypto::ClusterId;
 use shared_registers::ids::{Micros, OrderNumber, ServerId};
 
-use super::{ASK_AGAIN, Listener, ListenerConfig, Output};
+use super::{Listener, ListenerConfig, Output, WINDOW_MESSAGES};
 use crate::messages::{Status, ToServer};
 
 /// The start skips this multiple of the messages that expired between two queries. The queries are
@@ -30,17 +25,14 @@ pub enum Start {
     At(OrderNumber),
     /// With the oldest message that is kept.
     Oldest,
-    /// After all messages that were ordered so far.
-    Now,
+    /// With this order number, and servers get credit for no further message.
+    Only(OrderNumber),
 }
 
 /// The state of the search for the first order number.
 pub(super) struct StartSearch {
-    start: Start,
     /// By server: the last delivery that it told.
     delivered: Vec<Option<OrderNumber>>,
-    /// When the listener stops waiting for servers that have not answered.
-    settle_at: Option<Micros>,
     /// When the servers are asked again.
     ask_at: Option<Micros>,
     /// The oldest message at the last look.
@@ -56,47 +48,35 @@ impl Listener {
     ///
     /// As [`Self::new`].
     pub fn starting(config: ListenerConfig, start: Start) -> Listener {
-        let from = if let Start::At(from) = start { from } else { OrderNumber(1) };
+        let (from, window) = match start {
+            Start::At(from) => (from, WINDOW_MESSAGES),
+            Start::Oldest => (OrderNumber(1), WINDOW_MESSAGES),
+            Start::Only(order) => (order, 1),
+        };
         let delivered = vec![None; config.n];
-        let seeking =
-            StartSearch { start, delivered, settle_at: None, ask_at: None, oldest: None, tries: 0 };
-        let mut listener = Listener::new(ListenerConfig { from, ..config });
-        listener.seeking = (!matches!(start, Start::At(_))).then_some(seeking);
-        listener
+        let seeking = StartSearch { delivered, ask_at: None, oldest: None, tries: 0 };
+        let seeking = (start == Start::Oldest).then_some(seeking);
+        Listener { seeking, window, ..Listener::new(ListenerConfig { from, ..config }) }
     }
 
     /// G8: continues with the `n` servers of `cluster`, none of which is connected yet.
     pub fn follow(&mut self, cluster: ClusterId, n: usize) {
-        let start = self.seeking.as_ref().map_or(Start::At(self.next), |seeking| seeking.start);
+        let start = if self.seeking.is_some() { Start::Oldest } else { Start::At(self.next) };
         let config = ListenerConfig { n, f: n / 2, cluster, ..self.config };
-        let Listener { room_messages, room_bytes, ended, counters, .. } = *self;
+        let Listener { room_messages, room_bytes, ended, counters, window, .. } = *self;
         *self = Listener::starting(config, start);
         (self.room_messages, self.room_bytes) = (room_messages, room_bytes);
-        (self.ended, self.counters) = (ended, counters);
-    }
-
-    /// Whether the start is known. Until the first delivery, [`Self::next`] returns it.
-    pub fn has_begun(&self) -> bool {
-        self.seeking.is_none()
-    }
-
-    /// Whether the listener is waiting for the servers' status and has not subscribed yet.
-    pub(super) fn waits_for_status(&self) -> bool {
-        self.seeking.as_ref().is_some_and(|seeking| seeking.start == Start::Now)
+        (self.ended, self.counters, self.window) = (ended, counters, window);
     }
 
     pub(super) fn seeking_deadline(&self) -> Option<Micros> {
-        let seeking = self.seeking.as_ref()?;
-        [seeking.settle_at, seeking.ask_at].into_iter().flatten().min()
+        self.seeking.as_ref()?.ask_at
     }
 
     /// Asks a server for its status, if the start is still unknown.
-    pub(super) fn ask_for_status(&mut self, now: Micros, server: ServerId, out: &mut Vec<Output>) {
+    pub(super) fn ask_for_status(&mut self, server: ServerId, out: &mut Vec<Output>) {
         if let Some(seeking) = &mut self.seeking {
             seeking.delivered[server.index()] = None;
-            if seeking.start == Start::Now {
-                seeking.ask_at.get_or_insert(now.plus(ASK_AGAIN));
-            }
             out.push(Output::Send(server, ToServer::Status));
         }
     }
@@ -120,23 +100,6 @@ impl Listener {
         let mut delivered = self.seeking.as_ref()?.delivered.clone();
         delivered.sort_unstable_by(|a, b| b.cmp(a));
         delivered[self.config.f]
-    }
-
-    /// For [`Start::Now`], subscribes once enough servers have reported their status.
-    pub(super) fn start_if_known(&mut self, now: Micros, out: &mut Vec<Output>) {
-        let last = self.surely_delivered();
-        let Some(seeking) = self.seeking.as_mut().filter(|s| s.start == Start::Now) else { return };
-        let Some(last) = last else {
-            seeking.settle_at = None;
-            return;
-        };
-        let due = *seeking.settle_at.get_or_insert(now.plus(self.config.fetch));
-        let connected = self.sources.iter().filter(|source| source.connected).count();
-        if now < due && seeking.delivered.iter().flatten().count() < connected {
-            return;
-        }
-        self.seeking = None;
-        self.begin_with(OrderNumber(last.0.saturating_add(1)), out);
     }
 
     /// Handles the expiry of the next message. `oldest` is the oldest available one. Returns
@@ -165,9 +128,7 @@ impl Listener {
     /// Whether a second query for the oldest message is pending. Earlier answers are ignored until
     /// then.
     pub(super) fn awaits_second_query(&self) -> bool {
-        let again =
-            |seeking: &StartSearch| seeking.start == Start::Oldest && seeking.ask_at.is_some();
-        self.seeking.as_ref().is_some_and(again)
+        self.seeking_deadline().is_some()
     }
 
     fn begin_with(&mut self, next: OrderNumber, out: &mut Vec<Output>) {
@@ -183,20 +144,11 @@ impl Listener {
         self.subscribe_all(out);
     }
 
-    /// Asks again where the servers are, if it is time.
+    /// Asks for the oldest message a second time, if that is due.
     pub(super) fn seek_on_tick(&mut self, now: Micros, out: &mut Vec<Output>) {
         let Some(seeking) = &mut self.seeking else { return };
-        if seeking.ask_at.is_none_or(|at| now < at) {
-            return;
-        }
-        seeking.ask_at = None;
-        if seeking.start == Start::Oldest {
-            return self.subscribe_all(out);
-        }
-        for server in ServerId::all(self.config.n) {
-            if self.sources[server.index()].connected {
-                self.ask_for_status(now, server, out);
-            }
+        if seeking.ask_at.take_if(|at| *at <= now).is_some() {
+            self.subscribe_all(out);
         }
     }
 

@@ -17,7 +17,9 @@ fn empty() -> Roster {
 }
 
 fn change(list: &Roster, client: u32, to: Option<u8>, signer: u8) -> Roster {
-    list.changed(&[(client, to.map(key))].into(), [0; 32], &key(signer))
+    let to = to.map(key);
+    let change = [(client, to.as_ref().map(SigningKey::public))].into();
+    list.changed(&change, [0; 32], &key(signer), to.as_ref().filter(|_| client == 0))
 }
 
 #[test]

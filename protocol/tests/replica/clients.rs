@@ -30,7 +30,8 @@ impl Backup {
     fn learn(&mut self, changed: [bool; 3]) {
         let key = |client| signing_key(ClientId(client));
         let old = Roster::new(key(0).public());
-        let new = old.changed(&[(1, None), (4, Some(key(4)))].into(), [0; 32], &key(0));
+        let new =
+            old.changed(&[(1, None), (4, Some(key(4).public()))].into(), [0; 32], &key(0), None);
         let lists = changed.map(|changed| if changed { &new } else { &old });
         let others = [0, 2].map(|id| (ServerId(id), Notice::of(lists[usize::from(id)])));
         let initial = [0, 1, 2, 3].map(|client| key(client).public());

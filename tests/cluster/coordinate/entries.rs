@@ -123,6 +123,7 @@ fn watches(shell: &Shell) {
     assert_eq!(counted.wait().done(), "3 put c/b 2\n5 delete c/a\n");
     assert_eq!(first_line(&endless), "4 put other 3");
     endless.stop(Signal::SIGINT).done();
+    assert_eq!(shell.watcher("other --count 1").stop(Signal::SIGTERM).code, Some(1));
     assert_eq!(shell.ok("watch --prefix c/ --initial --count 1"), "3 put c/b 2");
     let change = shell.json("watch c/a --after 2 --old --count 1");
     assert_eq!([&change["type"], &change["old"]["value"]], ["delete", "1"]);

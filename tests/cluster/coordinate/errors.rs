@@ -142,6 +142,7 @@ fn bad_arguments_are_refused_without_a_running_cluster() {
     }
     assert_sentence(&shell.command("delete --prefix").args([""]).run(), 2, "no key is named");
     assert_sentence(&folder.command("send", &["--client", "1", "x"]), 2, "use `difato put`");
+    assert_sentence(&folder.command("send", &["x"]), 2, "--application log");
     assert_sentence(&folder.command("listen", &["--client", "1"]), 2, "use `difato watch`");
     let mut description = folder.description();
     description.sealing_keys.reverse();

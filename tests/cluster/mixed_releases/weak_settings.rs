@@ -9,7 +9,7 @@ use super::{await_healthy, command, old, start, write_and_read};
 use crate::DIFATO;
 use crate::server_run::stop;
 
-fn init_with_old_defaults(application: &str) -> Folder {
+pub(super) fn init_with_old_defaults(application: &str) -> Folder {
     let folder = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
     let init = ["cluster", "init", path(&folder.dir), "--application", application];
     CommandLine::new(&old(), init).run().done();

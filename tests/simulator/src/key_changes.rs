@@ -160,7 +160,9 @@ impl Sim {
             "client rotated"
         });
         let key = (!revokes).then(|| signing_key(key_id(client, version)));
-        let list = old.changed(&[(client.0, key)].into(), [0; 32], &signing_key(ClientId(0)));
+        let change = [(client.0, key.as_ref().map(|key| key.public()))].into();
+        let successor = key.as_ref().filter(|_| client.0 == 0);
+        let list = old.changed(&change, [0; 32], &signing_key(ClientId(0)), successor);
         self.lists.all.push(list);
         for host in ServerId::all(self.plan.n) {
             let delay = self.draw_duration((Micros(0), most));
@@ -190,8 +192,10 @@ impl Sim {
             |id| Some(host_key(key_id(ClientId(id), lists.version_in(list, ClientId(id))?), host));
         if let Some(process) = self.servers[host.index()].host.as_mut().filter(|_| list.version > 0)
         {
-            process
-                .set_client_keys((0..list.clients(lists.initial.len() as u32)).map(key).collect());
+            process.set_client_keys(
+                (0..list.clients(lists.initial.len() as u32)).map(key).collect(),
+                Default::default(),
+            );
         }
     }
 

@@ -32,6 +32,7 @@
 //! | [`encryption`] | encrypted spaces, in a world of their own |
 //! | [`delays`] | disks and links that stay slow |
 //! | [`slow_requests`] | requests that execute for longer than a time-out, in scenes of guests |
+//! | [`log_end`] | a client that looks for the end of the log, in scenes |
 //! | [`slow_stores`] | the memory and the disk that snapshots take |
 //! | [`self_repair`] | mishaps that take minutes, in a world of their own |
 //! | `stepped` | the network, the process and the report that such worlds share |
@@ -65,6 +66,7 @@ mod hosts;
 pub mod key_changes;
 pub mod leftovers;
 mod liar;
+pub mod log_end;
 pub mod marks;
 mod mode;
 mod network;

@@ -69,7 +69,7 @@ fn the_scenes_of_hosts_notice_their_canaries() {
 fn the_scenes_of_guests_notice_their_canaries() {
     let late_claim: fn() = leftovers::late_claim::a_late_claim_and_a_lie_cause_no_report;
     let all = scenes::OF_GUESTS.into_iter().chain(simulator::pace::scenes::ALL);
-    let all = all.chain(simulator::slow_requests::SCENES);
+    let all = all.chain(simulator::slow_requests::SCENES).chain(simulator::log_end::SCENES);
     for (scene, canary) in all.chain([(late_claim, Canary::J9AnyOpenClaim)]) {
         scene();
         let result = with(canary, || std::panic::catch_unwind(scene));

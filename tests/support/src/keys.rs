@@ -109,6 +109,7 @@ pub fn client_file(client: ClientId, n: usize) -> ClientKeys {
         signing: signing_seed(client),
         orders: ServerId::all(n).map(|server| shared(0, client.0, server.0)).collect(),
         replies: ServerId::all(n).map(|server| shared(1, client.0, server.0)).collect(),
+        listen_only: false,
     }
 }
 

@@ -52,6 +52,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// # Panics
 ///
 /// If the condition does not hold within [`PATIENCE`].
+#[track_caller]
 pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
     poll(what, PATIENCE, POLL_INTERVAL, || condition().then_some(()));
 }

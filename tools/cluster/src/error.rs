@@ -70,5 +70,6 @@ impl std::error::Error for Exit {}
 /// Whether the user has to correct a key file or an argument.
 pub fn is_bad_client_input(error: &ClientError) -> bool {
     use ClientError::{Refused, TooLarge, TooOld, WrongKey};
-    matches!(error, WrongKey { .. } | Refused { .. } | TooLarge { .. } | TooOld { .. })
+    matches!(error, ClientError::Deadline(why) if why.listen_only)
+        || matches!(error, WrongKey { .. } | Refused { .. } | TooLarge { .. } | TooOld { .. })
 }

@@ -16,7 +16,7 @@
 //! | `remote` | ssh, the unit, and every command line that is sent to a host |
 //! | [`session`], `addresses` | the runtime, connections and Ctrl-C; machines and their addresses |
 //! | [`side_by_side`] | asks several machines at the same time |
-//! | [`environment`], [`units`] | variables; times, sizes and lists of clients as text |
+//! | [`environment`], [`units`], `delimiter` | variables; times, sizes and other values as text |
 //! | [`output`], [`table`], [`error`], `question` | stdout and stderr, columns, exit codes, y/N |
 
 #![forbid(unsafe_code)]
@@ -26,6 +26,7 @@
 mod addresses;
 pub mod catch_up;
 mod commands;
+mod delimiter;
 pub mod environment;
 pub mod error;
 pub mod final_check;

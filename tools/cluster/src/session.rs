@@ -6,7 +6,7 @@ use std::future::Future;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use client::admin::{Ignored, StatusError, name_liars};
 use client::generation::request_keys;
 use client::{Client, ClientConfig};
@@ -14,6 +14,7 @@ use cluster_folder::clients::operator_keys;
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::saved_keys::USUAL_NAME;
 use cluster_folder::shell::quote_path;
+use coordination_client::admin::ChosenClient;
 use protocol::generation::SignedPlan;
 use protocol::messages::Status;
 use protocol::trace::Points;
@@ -60,6 +61,20 @@ impl Drop for Runtime {
 /// Outside of a runtime.
 pub fn connect(dir: &Path, client: u32) -> Result<Client> {
     Ok(Client::connect(ClientConfig::load(dir, client)?))
+}
+
+/// The client that the user has named, or else the one that `difato get` would choose. Keep the
+/// second value while the client is in use, so that other commands prefer another.
+pub(crate) fn client_id(
+    dir: &Path,
+    named: Option<u32>,
+    wants_to_send: bool,
+) -> Result<(u32, Option<ChosenClient>)> {
+    if let Some(id) = named {
+        return Ok((id, None));
+    }
+    let chosen = ChosenClient::choose(dir, wants_to_send)?;
+    Ok((chosen.id(), Some(chosen)))
 }
 
 /// Prints on stderr which servers sent these clients messages that a correct server never sends.
@@ -124,15 +139,23 @@ pub fn unless_interrupted<T>(work: impl Future<Output = Result<T>>) -> Result<T>
     })
 }
 
-/// Exits shortly after Ctrl-C, even if the process is blocked writing its output.
-pub fn force_exit_after_interrupt() {
-    std::thread::spawn(|| -> Result<()> {
+/// Exits shortly after Ctrl-C, even if the process is blocked writing its output. The code is that
+/// of [`interrupted`].
+pub fn force_exit_after_interrupt(has_end: bool) {
+    std::thread::spawn(move || -> Result<()> {
         runtime()?.block_on(async {
             Interrupt::new()?.wait().await;
             sleep(UNREAD).await;
-            std::process::exit(0)
+            std::process::exit(i32::from(has_end))
         })
     });
+}
+
+/// The result of a command that a signal has stopped. That is the normal way to end an endless
+/// command. One that `has_end` has not done its job, and a script must be able to tell.
+pub fn interrupted(has_end: bool) -> Result<()> {
+    ensure!(!has_end, "interrupted before the end");
+    Ok(())
 }
 
 /// The configuration and keys for status queries.

@@ -24,6 +24,11 @@ pub fn time(text: &str) -> Result<Duration, &'static str> {
     }
 }
 
+/// Like [`time`], for a time-out.
+pub(crate) fn time_above_zero(text: &str) -> Result<Duration, &'static str> {
+    Some(time(text)?).filter(|time| !time.is_zero()).ok_or("expected a time above 0")
+}
+
 /// Reads the public half of the admin key.
 pub(crate) fn admin_key(text: &str) -> Result<PublicKey, &'static str> {
     let bytes = FromHex::from_hex(text.trim().trim_matches('"')).ok();

@@ -14,12 +14,12 @@ use crate::{keys, persist};
 pub(super) async fn run(args: &WatchArgs) -> Result<()> {
     let (range, mut interrupt) = (args.selection.range()?, Interrupt::new()?);
     args.selection.warn_of_etcd_keys(&args.place);
-    session::force_exit_after_interrupt();
+    session::force_exit_after_interrupt(args.count.is_some());
     let work = async |space: &Space| {
         tokio::select! {
             done = follow(space, &range, args) => done,
             never = args.place.report_outages(space) => never,
-            () = interrupt.wait() => Ok(()),
+            () = interrupt.wait() => session::interrupted(args.count.is_some()),
             () = output::reader_gone() => Ok(()),
         }
     };

@@ -133,7 +133,7 @@ impl Site {
 
     /// Rotates both clients and adds a third. A second call only finishes the first.
     fn change_of_clients(&self) -> impl Fn() -> Result<()> {
-        let keys = BTreeMap::from([0, 1, 2].map(|id| (id, Some(NewKeys::random().unwrap()))));
+        let keys = BTreeMap::from([0, 1, 2].map(|id| (id, Some(NewKeys::random(false).unwrap()))));
         move || {
             let folder = self.lock();
             let (old, signer) = clients::current_list(&folder)?;

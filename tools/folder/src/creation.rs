@@ -152,6 +152,7 @@ fn write_all(
             signing: signing[client.index()].clone(),
             orders: of_all_servers(&orders),
             replies: of_all_servers(&replies),
+            listen_only: false,
         };
         add_keys(paths, &paths.client_keys(client), &keys)?;
     }

@@ -37,7 +37,7 @@ use self::forms::{CONFIG, Files, Form, Opened, refused};
 use crate::admin::AdminKeys;
 use crate::catalog::seen::Seen;
 use crate::clients::KeyFiles;
-use crate::clients::list::ClientList;
+use crate::clients::list::{ClientList, listed_key};
 use crate::cluster_text::{ClusterText, first_id};
 use crate::daily::settings::{self, BackupPolicy};
 use crate::error::bad_input;
@@ -383,7 +383,7 @@ impl SavedKeys {
         let changed = self.signed_list().map(|list| list.roster.members).unwrap_or_default();
         let lacks = |id: &u32| {
             let keys = self.client_key(*id);
-            let public = keys.map(|keys| SigningKey::new(&keys.signing).public());
+            let public = keys.as_ref().map(listed_key);
             changed.get(id).map_or(public.is_none(), |it| it.key.is_some() && it.key != public)
         };
         let all = BTreeSet::from_iter((0..self.cluster.clients).chain(changed.keys().copied()));

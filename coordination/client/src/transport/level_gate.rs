@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use client::{Client, ClientError, Freshness, Read, Trail};
+use client::admin::Trail;
+use client::{Client, ClientError, Freshness, Read};
 use coordination::level::OLDEST_SERVED_LEVEL;
 use coordination::{LargeRequest, QueryReply, Reply, StaleQuery, StaleRead};
 use tokio::sync::oneshot;

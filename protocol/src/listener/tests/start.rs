@@ -1,4 +1,4 @@
-//! Listeners that begin now, or with the oldest message.
+//! Listeners that begin with the oldest message, or want only one.
 
 use super::*;
 use crate::messages::Status;
@@ -34,39 +34,17 @@ impl Story {
 }
 
 #[test]
-fn now_is_behind_what_one_correct_server_has_delivered() {
-    // The last is a liar, who would have the listener miss messages, or hear old ones.
-    for (answers, next) in [([7, 9, u64::MAX], 10), ([9, 7, 0], 8), ([0, 0, 0], 1)] {
-        let mut story = seeking(1, Start::Now);
-        assert!(!story.listener.has_begun());
-        for (server, delivered) in answers.into_iter().enumerate() {
-            assert_eq!(story.subscribed(), []);
-            story.is_at(server as u16, delivered);
-        }
-        assert_eq!((story.listener.has_begun(), story.listener.next().0), (true, next));
-        assert_eq!(story.subscribed(), [(0, next), (1, next), (2, next)]);
-        story.all_say(0..2, next);
-        assert_eq!(story.delivered(), [next]);
-    }
-}
-
-#[test]
-fn now_waits_for_f_plus_one_servers_and_not_long_for_the_rest() {
-    let mut story = seeking(1, Start::Now);
-    story.is_at(1, 7);
-    // Others are asked again now and then.
-    story.wait(ASK_AGAIN);
-    assert_eq!((story.asked(), story.subscribed()), (vec![0, 1, 2], vec![]));
-    story.is_at(1, 8);
-    story.is_at(2, 9);
-    assert_eq!(story.subscribed(), []);
-    let due = story.listener.next_deadline().unwrap();
-    assert!(due > story.now && due <= story.now.plus(FETCH));
-    story.wait(FETCH);
-    assert_eq!(story.subscribed(), [(0, 9), (1, 9), (2, 9)]);
-    // The last one's answer is no lie.
-    story.is_at(0, 12);
-    assert!((0..3).all(|id| !story.listener.ignored(ServerId(id)).is_suspicious()));
+fn a_listener_for_one_message_gives_credit_for_no_more() {
+    let config =
+        ListenerConfig { n: 1, f: 0, cluster: CLUSTER, from: OrderNumber(1), fetch: FETCH };
+    let listener = Listener::starting(config, Start::Only(OrderNumber(7)));
+    let mut story = Story { listener, n: 1, now: Micros(5), out: Vec::new() };
+    story.room(u64::MAX, u64::MAX);
+    story.step(Input::Connected(ServerId(0)));
+    let only = ToServer::Subscribe { from: OrderNumber(7), messages: 1, bytes: WINDOW_BYTES };
+    assert_eq!(std::mem::take(&mut story.out), [Output::Send(ServerId(0), only)]);
+    story.all_say(0..1, 7);
+    assert_eq!((story.delivered(), &story.out[..]), (vec![7], &[][..]));
 }
 
 #[test]
@@ -94,7 +72,7 @@ fn in_a_quiet_cluster_the_oldest_message_is_the_first() {
 fn without_need_nothing_is_left_out() {
     let mut story = seeking(1, Start::Oldest);
     story.all_say(0..2, 1);
-    assert_eq!((story.delivered(), story.listener.has_begun()), (vec![1], true));
+    assert_eq!((story.delivered(), story.listener.seeking.is_none()), (vec![1], true));
 }
 
 /// Servers that deliver this many messages a millisecond and keep the last 50,000; a question takes
@@ -121,11 +99,11 @@ fn the_oldest_message_is_found_while_it_moves() {
             for (server, from) in story.subscribed() {
                 asked[usize::from(server)] = Some(from);
             }
-            if story.listener.has_begun() {
+            if story.listener.seeking.is_none() {
                 break;
             }
         }
-        assert!(story.listener.has_begun(), "{per_ms} a ms: it never starts");
+        assert!(story.listener.seeking.is_none(), "{per_ms} a ms: it never starts");
         let first = story.delivered()[0];
         assert!(per_ms > 0 || first == last - kept + 1, "{first} is not the oldest");
         assert!(story.now < Micros::from_ms(500), "{per_ms} a ms: it takes {:?}", story.now);

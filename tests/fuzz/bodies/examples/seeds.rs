@@ -482,7 +482,12 @@ fn key_files() -> Vec<Vec<u8>> {
     vec![
         print(&HostKeys { orders: keys(2), publics: publics(), links: peers() }),
         print(&GuestPublics::new(publics())),
-        print(&ClientKeys { signing: key(6), orders: keys(3), replies: keys(3) }),
+        print(&ClientKeys {
+            signing: key(6),
+            orders: keys(3),
+            replies: keys(3),
+            listen_only: false,
+        }),
         print(&OperatorKeys { replies: keys(3) }),
     ]
 }

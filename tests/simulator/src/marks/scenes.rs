@@ -11,7 +11,8 @@ use protocol::canary::Canary;
 pub use self::answers::syncs_in_a_row;
 
 /// The scenes for the hosts' rules, each with the broken rule that it must notice.
-pub const OF_HOSTS: [(fn(), Canary); 10] = [
+pub const OF_HOSTS: [(fn(), Canary); 11] = [
+    (hosts::no_guest_can_propose_for_a_listener, Canary::K6AdmitsListener),
     (hosts::only_the_first_unsynced_record_goes_ahead, Canary::Y1BehindUnsynced),
     (hosts::a_lost_proposal_has_no_rival_after_a_power_failure, Canary::Y2AfterStart),
     (hosts::a_lost_proposal_has_no_rival_after_a_lost_disk, Canary::Y2AfterRecovery),

@@ -14,7 +14,7 @@ use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill};
 use nix::unistd::Pid;
 
 use super::folder::print_end_of_log;
-use super::{PATIENCE, POLL_INTERVAL, poll, print_reproduction_on_failure, until};
+use super::{PATIENCE, POLL_INTERVAL, poll, print_reproduction_on_failure, until, wall};
 
 /// The timeout for a command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -187,7 +187,7 @@ impl Running {
 
     /// Waits until it ends.
     pub fn wait(self) -> CommandOutput {
-        self.wait_for(COMMAND_TIMEOUT)
+        self.wait_for(wall::stretch(COMMAND_TIMEOUT))
     }
 
     fn wait_for(mut self, patience: Duration) -> CommandOutput {

@@ -47,12 +47,23 @@ pub enum Behaviour {
     Late,
     /// Its host refuses every request.
     Refusing,
+    /// Its host refuses the requests with this payload.
+    RefusingOnly(&'static [u8]),
     /// Ends every connection after the first few frames of the client.
     Flaky,
     /// Sends this lie continuously, as fast as it can.
     Flooding(Lie),
     /// Sends this lie instead of every reply.
     Telling(Lie),
+}
+
+impl Behaviour {
+    fn refuses(self, payload: &[u8]) -> bool {
+        match self {
+            Behaviour::RefusingOnly(refused) => payload == refused,
+            other => other == Behaviour::Refusing,
+        }
+    }
 }
 
 /// What a compromised server may send to a client.
@@ -271,7 +282,7 @@ impl Server {
         }
         let lie = self.behaviour == Behaviour::Lying;
         match message {
-            ToServer::Order(order) if self.behaviour == Behaviour::Refusing => {
+            ToServer::Order(order) if self.behaviour.refuses(&order.payload) => {
                 let OrderId { session, count, .. } = order.id;
                 vec![ToClient::Refused { session, count, reason: Refusal::BadMac }]
             }

@@ -23,6 +23,7 @@ use crate::error::bad_input;
 use crate::health::warnings;
 use crate::local::first_commands::first_commands;
 use crate::local::new_cluster::{Capacity, ClusterSettings, DEFAULT_CLIENTS};
+use crate::local::room::Room;
 use crate::local::settings_wish::NO_RETENTION;
 use crate::local::{guest, new_cluster};
 use crate::remote::next_steps;
@@ -95,12 +96,11 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         output::eprint(&warnings::alone().to_string());
     }
     let first = ClusterText::load(&Paths::new(&dir))?.first_settings()?;
-    if let Some((first, room)) = first.as_ref().zip(new_cluster::trial_room(&dir, &cluster)) {
-        let of = (&cluster, wanted.wall == Wall::Vm);
-        room.warning("each server here", first.capacity, of).inspect(|it| output::eprint(it));
+    let (trial, is_vm) = (new_cluster::trial_room(&dir, &cluster), wanted.wall == Wall::Vm);
+    if let Some((first, room)) = first.as_ref().zip(trial) {
+        capacity_warning(first, room, (&cluster, is_vm)).inspect(|it| output::eprint(it));
     }
-    let is_vm = wanted.wall == Wall::Vm;
-    retention::warn(&cluster, new_cluster::trial_room(&dir, &cluster), is_vm);
+    retention::warn(&cluster, trial, is_vm);
     if args.json {
         return output::print(&output::json_line(&to_json(&dir, &cluster, first.as_ref())));
     }
@@ -117,6 +117,15 @@ pub fn run(mut args: InitArgs) -> Result<()> {
     };
     let sizes = first.map_or_else(|| retention::describe(&cluster), describe);
     output::print(&(summary(&dir, &cluster) + &sizes + &next))
+}
+
+/// The warning if a trial is too small for its first capacity.
+fn capacity_warning(first: &FirstSettings, room: Room, of: (&Cluster, bool)) -> Option<String> {
+    // Free space may have shrunk since the choice, but `cluster up` adjusts an automatic capacity.
+    if first.automatic && room.lower(first.capacity, of).is_some() {
+        return None;
+    }
+    room.warning("each server here", first.capacity, of)
 }
 
 fn describe(first: FirstSettings) -> String {
@@ -174,4 +183,25 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
         );
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use coordination::limits::MIN_CAPACITY;
+    use shared_registers::crypto::ClusterId;
+
+    use super::*;
+
+    #[test]
+    fn an_automatic_capacity_gets_a_warning_only_if_none_fits() {
+        let cluster = Cluster::new(ClusterId([1; 32]), 1, 32, coordination::NAME, Vec::new());
+        let warns = |capacity, automatic, room_for| {
+            let room = Room::needed_for(room_for, &cluster, false);
+            let first = FirstSettings::new(capacity, automatic);
+            capacity_warning(&first, room, (&cluster, false)).is_some()
+        };
+        assert!(!warns(512 << 20, true, 511 << 20));
+        assert!(warns(512 << 20, false, 511 << 20));
+        assert!(warns(MIN_CAPACITY, true, 0));
+    }
 }

@@ -42,7 +42,7 @@ use crate::{catch_up, output};
 
 /// A change of the list.
 pub(super) enum Change {
-    Add(u32),
+    Add { count: u32, listen_only: bool },
     Revoke(BTreeSet<u32>),
     Rotate { ids: BTreeSet<u32>, lose_secrets: bool },
 }
@@ -60,7 +60,9 @@ pub fn run(command: ClientCommand) -> Result<()> {
         ClientCommand::Setup(args) => setup::run(&args),
         ClientCommand::Update(args) => setup::update(&args),
         ClientCommand::Receive(args) => machine::receive(&args),
-        ClientCommand::Add { count, change } => make(&Change::Add(count), &change, false),
+        ClientCommand::Add { count, listen_only, change } => {
+            make(&Change::Add { count, listen_only }, &change, false)
+        }
         ClientCommand::Revoke(chosen) => {
             make(&Change::Revoke(chosen.ids()), &chosen.change, chosen.keep_space_keys)
         }
@@ -139,7 +141,7 @@ fn make(change: &Change, args: &ChangeArgs, keeps_space_keys: bool) -> Result<()
     let reached = reach_machines(&folder, remote.as_ref(), targets, &mut check);
     let withdrawal = Withdrawal { dir, clients: &ids, is_revocation };
     match change {
-        Change::Add(_) => {}
+        Change::Add { .. } => {}
         _ if keeps_space_keys => withdrawal.keep_keys(),
         _ => withdrawal.replace_keys(is_in_force, &mut check),
     }
@@ -160,6 +162,9 @@ fn make(change: &Change, args: &ChangeArgs, keeps_space_keys: bool) -> Result<()
 /// F12: refuses what would otherwise fail once the change is stored.
 fn check_change(change: &Change, args: &ChangeArgs) -> Result<()> {
     let dir = &args.folder.dir;
+    if matches!(change, Change::Add { listen_only: true, .. }) {
+        servers::check_listen_only(&Folder::open(dir)?, args.force)?;
+    }
     // One host must not be able to block a revocation.
     if args.ssh && !args.force {
         everywhere::check_sudo(dir).map_err(|why| match why.is::<BadInput>() {
@@ -182,7 +187,7 @@ fn check_change(change: &Change, args: &ChangeArgs) -> Result<()> {
                 SpaceKeys::read(&paths).context(unchanged)?;
             }
         }
-        Change::Add(_) => drop(Machines::load(&paths).context(unchanged)?),
+        Change::Add { .. } => drop(Machines::load(&paths).context(unchanged)?),
     }
     Ok(())
 }
@@ -238,14 +243,16 @@ pub(super) fn store(
 ) -> Result<(BTreeSet<u32>, ClientList)> {
     let (old, signer) = current_list(folder)?;
     let ids = chosen_ids(change, &old, folder.cluster.clients)?;
-    if matches!(change, Change::Add(_)) {
+    if matches!(change, Change::Add { .. }) {
         // An entry that names one of the new ids would otherwise get that client's key.
         folder.undo_bad_entries()?.undone.iter().for_each(|sentence| output::eprint(sentence));
     }
     let mut changes = BTreeMap::new();
     for id in ids.iter().filter(|id| !old.roster.is_revoked(**id)) {
         let revoke = matches!(change, Change::Revoke(_));
-        changes.insert(*id, if revoke { None } else { Some(NewKeys::random()?) });
+        let listen_only =
+            matches!(change, Change::Add { listen_only: true, .. }) || old.is_listen_only(*id);
+        changes.insert(*id, if revoke { None } else { Some(NewKeys::random(listen_only)?) });
     }
     let new = if changes.is_empty() { old.clone() } else { old.changed(&changes, &signer) };
     if !force {
@@ -311,13 +318,13 @@ pub(super) fn chosen_ids(
 ) -> Result<BTreeSet<u32>> {
     let clients = list.roster.clients(initial);
     let (ids, rotate) = match change {
-        Change::Add(count) if (clients + count) as usize > MAX_CLIENTS => {
+        Change::Add { count, .. } if (clients + count) as usize > MAX_CLIENTS => {
             return Err(bad_input(format!(
                 "cannot add {count} to {clients} client ids: the limit is {MAX_CLIENTS}, including \
                  revoked ones; reuse an idle id by giving it new keys with `difato client rotate`"
             )));
         }
-        Change::Add(count) => return Ok((clients..clients + count).collect()),
+        Change::Add { count, .. } => return Ok((clients..clients + count).collect()),
         Change::Revoke(ids) => (ids, false),
         Change::Rotate { ids, .. } => (ids, true),
     };

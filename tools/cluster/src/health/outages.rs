@@ -2,7 +2,8 @@
 //!
 //! The client's connection state and the servers' status go in. A line on stderr comes out when too
 //! few servers are reachable, when they answer but cannot order requests, or when other processes
-//! with the same key are in the way.
+//! with the same key are in the way. An outage is reported again when its cause changes, because
+//! the remedy changes with it.
 
 use std::future::pending;
 use std::path::{Path, PathBuf};
@@ -32,27 +33,52 @@ pub async fn report(client: &Client, dir: &Path) {
 /// Like [`report`], for any client. `reach` returns `None` once the client is closed.
 pub async fn report_with<T>(reach: impl AsyncFn() -> Option<Reach>, dir: &Path) -> T {
     let mut orders = HealthMonitor::new(dir);
-    let (mut enough, mut reported) = (Instant::now(), false);
+    let mut outage = Outage::default();
     let mut key_trouble = None;
     while let Some(reach) = reach().await {
         if let Some(trouble) = reach.key_trouble().filter(|it| key_trouble.as_ref() != Some(it)) {
             output::eprint(&format!("{}; retrying", key_trouble.insert(trouble)));
         }
         if reach.is_enough() {
-            if std::mem::take(&mut reported) {
+            if std::mem::take(&mut outage).reported.is_some() {
                 output::eprint(&format!("{reach}; that is enough again"));
             }
             if let Some(orders) = &mut orders {
                 orders.check_if_due().await;
             }
-            enough = Instant::now();
-        } else if !reported && enough.elapsed() >= UNREACHED {
-            reported = true;
+        } else if outage.is_news(reach.to_string(), Instant::now()) {
             output::eprint(&format!("{reach}; retrying"));
         }
         sleep(POLL_INTERVAL).await;
     }
     pending().await
+}
+
+/// A time in which too few servers are connected.
+#[derive(Default)]
+struct Outage {
+    /// The cause at the last look. The time is when the outage began, or after the first report,
+    /// when this cause did.
+    seen: Option<(String, Instant)>,
+    reported: Option<String>,
+}
+
+impl Outage {
+    /// Takes the present cause, and returns whether to report it.
+    fn is_news(&mut self, cause: String, now: Instant) -> bool {
+        let (seen, since) = self.seen.get_or_insert_with(|| (cause.clone(), now));
+        // The first report waits only for the outage to last. A later one waits for its cause to
+        // last, so that causes which take turns do not flood stderr.
+        if *seen != cause && self.reported.is_some() {
+            *since = now;
+        }
+        seen.clone_from(&cause);
+        let is_news = now - *since >= UNREACHED && self.reported.as_ref() != Some(&cause);
+        if is_news {
+            self.reported = Some(cause);
+        }
+        is_news
+    }
 }
 
 /// What a round of status queries shows.
@@ -71,6 +97,9 @@ struct HealthMonitor {
     ask_at: Instant,
     last_seen: Health,
     reported: Health,
+    /// The lines for `last_seen` and `reported`, which name the cause.
+    last_line: String,
+    reported_line: String,
 }
 
 impl HealthMonitor {
@@ -82,6 +111,8 @@ impl HealthMonitor {
             ask_at: Instant::now() + STATUS_INTERVAL,
             last_seen: Health::Orders,
             reported: Health::Orders,
+            last_line: String::new(),
+            reported_line: String::new(),
         })
     }
 
@@ -95,11 +126,15 @@ impl HealthMonitor {
         }
         let (health, line) = self.check().await;
         let is_certain = health == Health::Orders || health == self.last_seen;
-        if is_certain && health != self.reported {
+        let has_new_cause =
+            health == Health::CannotOrder && line == self.last_line && line != self.reported_line;
+        if (is_certain && health != self.reported) || has_new_cause {
             output::eprint(&line);
             self.reported = health;
+            self.reported_line.clone_from(&line);
         }
         self.last_seen = health;
+        self.last_line = line;
         self.ask_at = Instant::now() + if is_certain { STATUS_INTERVAL } else { POLL_INTERVAL };
     }
 
@@ -130,5 +165,27 @@ impl HealthMonitor {
             Ok(()) => (Health::Orders, "this cluster orders requests again".to_owned()),
             Err(why) => (Health::CannotOrder, format!("this cluster cannot order requests: {why}")),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each letter is the cause at one look. Returns the causes that are reported.
+    fn reported(causes: &str) -> String {
+        let (mut outage, start) = (Outage::default(), Instant::now());
+        let looks = (0..).zip(causes.chars());
+        let news = looks.filter(|(look, cause)| {
+            outage.is_news(cause.to_string(), start + POLL_INTERVAL * *look)
+        });
+        news.map(|(_, cause)| cause).collect()
+    }
+
+    #[test]
+    fn each_lasting_cause_is_reported_once() {
+        assert_eq!(reported("aaa"), "");
+        assert_eq!(reported("aaaaaaaabbbbbbbbaaaa"), "aba");
+        assert_eq!(reported("abababababab"), "b");
     }
 }

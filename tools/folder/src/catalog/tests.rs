@@ -69,7 +69,7 @@ fn f1_two_folders_that_add_the_same_id_are_rivals_whatever_follows() {
     let with = |list: &ClientList, keys: Option<NewKeys>| {
         list.changed(&BTreeMap::from([(4, keys)]), &key(1))
     };
-    let (base, new) = (ClientList::new(key(1).public()), || NewKeys::random().ok());
+    let (base, new) = (ClientList::new(key(1).public()), || NewKeys::random(false).ok());
     let (own, other) = (with(&base, new()), with(&base, new()));
     for later in [with(&other, new()), with(&other, None)] {
         assert!(later.follows(&other) && later.follows(&base));

@@ -23,7 +23,7 @@ use shared_registers::crypto::{ClusterId, Secret};
 use shared_registers::ids::{ClientId, ServerId};
 use zeroize::Zeroizing;
 
-use super::list::{ClientList, roster_in_host_file};
+use super::list::{ClientList, listed_key, roster_in_host_file};
 use crate::clients::list::NewKeys;
 use crate::clients::operator_keys;
 use crate::error::bad_input;
@@ -272,7 +272,7 @@ impl LockedFolder {
             }
             let bytes = Zeroizing::new(fs::read(&path)?);
             let keys = parse_keys::<ClientKeys>(str::from_utf8(&bytes).unwrap_or_default());
-            if keys.is_ok_and(|keys| Some(SigningKey::new(&keys.signing).public()) == member.key) {
+            if keys.is_ok_and(|keys| Some(listed_key(&keys)) == member.key) {
                 move_into_place(&self.paths, &path, &self.paths.client_keys(ClientId(*id)))?;
             }
         }

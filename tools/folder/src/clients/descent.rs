@@ -12,7 +12,7 @@ use shared_registers::crypto::{PublicKey, Secret};
 use shared_registers::ids::ClientId;
 use zeroize::Zeroizing;
 
-use super::list::ClientList;
+use super::list::{ClientList, listed_key};
 use crate::machines::Machines;
 use crate::{Folder, LockedFolder, steps};
 
@@ -63,8 +63,8 @@ impl Folder {
     /// Whether the folder has the key that this client has in the list.
     pub fn has_present_key(&self, list: &ClientList, client: u32) -> bool {
         let member = list.roster.members.get(&client);
-        self.signing_key(client)
-            .is_ok_and(|own| member.is_none_or(|it| it.key == Some(own.public())))
+        load_keys(&self.paths.client_keys(ClientId(client)))
+            .is_ok_and(|own| member.is_none_or(|it| it.key == Some(listed_key(&own))))
     }
 
     /// The public sealing keys that a client has had, oldest first.
@@ -136,7 +136,12 @@ impl LockedFolder {
         let keys = signing.and_then(|signing| {
             // With a plan, all other keys derive from the signing key.
             let is_enough = !self.cluster.plan().is_empty();
-            let bare = ClientKeys { signing: signing.clone(), orders: vec![], replies: vec![] };
+            let bare = ClientKeys {
+                signing: signing.clone(),
+                orders: vec![],
+                replies: vec![],
+                listen_only: false,
+            };
             list.client_file(client, signing, self.cluster.n()).or(is_enough.then_some(bare))
         });
         match keys {

@@ -29,6 +29,11 @@ const MAX_FILE_BYTES: u64 = 64 << 20;
 const REQUEST: &[u8] = b"difato request key\0";
 const REPLY: &[u8] = b"difato reply key\0";
 
+/// K6: the attachment has the entries of a listen-only client under its id with this bit set. So
+/// the list keeps its format, and release 0.7.0 finds no key for that client, and takes it as
+/// revoked.
+const LISTENER: u32 = 1 << 31;
+
 /// A server, and in a cluster with a plan, that plan's id and the host's secret.
 pub type Host<'a> = (ServerId, Option<&'a (ClusterId, HostSecret)>);
 
@@ -38,18 +43,32 @@ pub struct NewKeys {
     signing: Secret,
     /// The request and reply keys derive from this.
     seed: Secret,
+    listen_only: bool,
 }
 
 impl NewKeys {
-    pub fn random() -> Result<NewKeys> {
-        Ok(NewKeys { signing: secret()?, seed: secret()? })
+    pub fn random(listen_only: bool) -> Result<NewKeys> {
+        Ok(NewKeys { signing: secret()?, seed: secret()?, listen_only })
     }
 
     /// The client's key file in a cluster of `n` servers.
     pub(crate) fn client_file(&self, n: usize) -> ClientKeys {
         let all = |kind| ServerId::all(n).map(|server| derive(&self.seed, kind, server)).collect();
-        ClientKeys { signing: self.signing.clone(), orders: all(REQUEST), replies: all(REPLY) }
+        let (signing, listen_only) = (self.signing.clone(), self.listen_only);
+        ClientKeys { signing, orders: all(REQUEST), replies: all(REPLY), listen_only }
     }
+}
+
+/// The public key under which the list has the client of this key file.
+pub fn listed_key(keys: &ClientKeys) -> PublicKey {
+    let own = SigningKey::new(&keys.signing).public();
+    if !keys.listen_only {
+        return own;
+    }
+    // K6: guests check signatures with the listed key. It is a hash, so nobody has a signing key
+    // for it. It derives from the key file, so commands can still match that file with its entry.
+    let hash = Digest::of(&[b"difato listen-only\0", own.bytes()]);
+    PublicKey::new(hash.0).expect("a hash is none of the few invalid keys")
 }
 
 fn derive(seed: &Secret, kind: &[u8], server: ServerId) -> Secret {
@@ -60,7 +79,8 @@ fn derive(seed: &Secret, kind: &[u8], server: ServerId) -> Secret {
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Attachment {
     seeds: BTreeMap<u32, Secret>,
-    /// One for each key that the client was given, oldest first.
+    /// One for each key that the client was given, oldest first. The entry with [`LISTENER`] has
+    /// the public half of that client's present key, from which hosts derive its request keys (G1).
     sealing: BTreeMap<u32, Vec<PublicKey>>,
 }
 
@@ -137,17 +157,26 @@ impl ClientList {
         changes: &BTreeMap<u32, Option<NewKeys>>,
         signer: &SigningKey,
     ) -> ClientList {
-        let (mut attachment, mut signing) = (self.attachment.clone(), BTreeMap::new());
+        let (mut attachment, mut listed) = (self.attachment.clone(), BTreeMap::new());
         for (id, keys) in changes {
-            signing.insert(*id, keys.as_ref().map(|keys| SigningKey::new(&keys.signing)));
+            listed.insert(*id, keys.as_ref().map(|keys| listed_key(&keys.client_file(0))));
             attachment.seeds.remove(id);
-            if let Some(keys) = keys {
+            attachment.seeds.remove(&(id | LISTENER));
+            attachment.sealing.remove(&(id | LISTENER));
+            let Some(keys) = keys else { continue };
+            let sealing = coordination_client::admin::sealing_key(&keys.signing);
+            attachment.sealing.entry(*id).or_default().push(sealing);
+            if keys.listen_only {
+                attachment.seeds.insert(id | LISTENER, keys.seed.clone());
+                let own = SigningKey::new(&keys.signing).public();
+                attachment.sealing.insert(id | LISTENER, vec![own]);
+            } else {
                 attachment.seeds.insert(*id, keys.seed.clone());
-                let sealing = coordination_client::admin::sealing_key(&keys.signing);
-                attachment.sealing.entry(*id).or_default().push(sealing);
             }
         }
-        let roster = self.roster.changed(&signing, attachment.digest(), signer);
+        let successor = changes.get(&0).and_then(Option::as_ref);
+        let successor = successor.map(|keys| SigningKey::new(&keys.signing));
+        let roster = self.roster.changed(&listed, attachment.digest(), signer, successor.as_ref());
         ClientList { roster, attachment }
     }
 
@@ -156,10 +185,20 @@ impl ClientList {
         self.attachment.sealing.get(&client).map_or(&[], Vec::as_slice)
     }
 
+    /// Whether the client may only listen (K6).
+    pub fn is_listen_only(&self, client: u32) -> bool {
+        self.attachment.seeds.contains_key(&(client | LISTENER))
+    }
+
+    fn seed(&self, client: u32) -> Option<&Secret> {
+        let seeds = &self.attachment.seeds;
+        seeds.get(&client).or_else(|| seeds.get(&(client | LISTENER)))
+    }
+
     /// The key file of an added or rotated client that has this signing key.
     pub(crate) fn client_file(&self, client: u32, signing: Secret, n: usize) -> Option<ClientKeys> {
-        let seed = self.attachment.seeds.get(&client)?.clone();
-        Some(NewKeys { signing, seed }.client_file(n))
+        let (seed, listen_only) = (self.seed(client)?.clone(), self.is_listen_only(client));
+        Some(NewKeys { signing, seed, listen_only }.client_file(n))
     }
 
     /// The contents of `clients.toml`.
@@ -184,13 +223,14 @@ impl ClientList {
 
     /// The key that a client of the list shares with a host. `None` if it is revoked.
     pub(crate) fn request_key(&self, client: u32, (server, planned): Host<'_>) -> Option<Secret> {
-        let public = self.roster.members.get(&client)?.key?;
+        let listed = self.roster.members.get(&client)?.key?;
+        let public = self.sealing_keys(client | LISTENER).first().unwrap_or(&listed);
         match planned {
             // G1: every host has the seeds, so a stolen one must not learn keys from them.
             Some((generation, secret)) => {
-                secret.request_key((generation, server), ClientId(client), &public)
+                secret.request_key((generation, server), ClientId(client), public)
             }
-            None => self.attachment.seeds.get(&client).map(|seed| derive(seed, REQUEST, server)),
+            None => self.seed(client).map(|seed| derive(seed, REQUEST, server)),
         }
     }
 
@@ -212,6 +252,9 @@ impl ClientList {
                 .get(&id)
                 .map_or(unchanged.next(), |member| self.request_key(id, host).zip(member.key));
             match keys {
+                Some((shared, _)) if self.is_listen_only(id) => {
+                    file.extend(shared.bytes().iter().chain(&[0; 32]));
+                }
                 Some((shared, public)) => file.extend(shared.bytes().iter().chain(public.bytes())),
                 None => file.extend([0; 64]),
             }

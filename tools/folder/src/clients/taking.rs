@@ -5,14 +5,13 @@ use anyhow::Result;
 use client::directory;
 use coordination_client::admin::sealing_key;
 use protocol::roster::FormerKeys;
-use protocol::signing::SigningKey;
 use shared_registers::cluster::{ClientKeys, load_keys};
 use shared_registers::crypto::Secret;
 use shared_registers::ids::ClientId;
 use zeroize::Zeroizing;
 
 use super::KeyFiles;
-use super::list::ClientList;
+use super::list::{ClientList, listed_key};
 use crate::LockedFolder;
 
 impl LockedFolder {
@@ -43,8 +42,7 @@ impl LockedFolder {
         }
         for (id, member) in &list.roster.members {
             self.gather_former_keys(source, list, *id)?;
-            let is_listed =
-                |it: &ClientKeys| Some(SigningKey::new(&it.signing).public()) == member.key;
+            let is_listed = |it: &ClientKeys| Some(listed_key(it)) == member.key;
             if let Some(keys) = source.client_key(*id).filter(is_listed)
                 && !self.has_present_key(list, *id)
             {

@@ -8,12 +8,12 @@ use anyhow::Result;
 use client::directory;
 use client::generation::{has_only_clients, request_keys};
 use coordination_client::key_file::{self, KeyFile};
-use protocol::signing::SigningKey;
 use shared_registers::cluster::{Paths, load_keys};
 use shared_registers::ids::ClientId;
 
 use super::forms::{self, Files};
 use super::{SavedKeys, is_merged, is_whole, short};
+use crate::clients::list::listed_key;
 use crate::clients::{KeyFiles, operator_keys};
 use crate::error::bad_input;
 use crate::files::read_current;
@@ -208,7 +208,7 @@ impl SavedKeys {
         let is_rival = self.is_rival_of(folder).unwrap_or(false);
         let known = machines::client_count(&folder.paths).filter(|_| is_rival);
         for (name, id, keys) in short::clients(&self.files) {
-            let public = SigningKey::new(&keys.signing).public();
+            let public = listed_key(&keys);
             if known.is_some_and(|count| id >= count)
                 || changed.get(&id).is_some_and(|it| it.key.is_some_and(|key| key != public))
             {

@@ -12,13 +12,13 @@ use coordination::first_settings::{ClusterOrigin, FirstSettingsError, PREFIX};
 use guest_replica::named::trial::Trial;
 use guest_replica::offline;
 use protocol::roster::GuestPublics;
-use protocol::signing::SigningKey;
 use protocol::snapshot::{Kind, NotCut};
 use shared_registers::cluster::Paths;
 use shared_registers::crypto::{Digest, PublicKey};
 use shared_registers::ids::{Micros, OrderNumber};
 
 use super::archive::DAMAGED;
+use crate::clients::list::listed_key;
 use crate::clients::{KeyFiles, descent};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
@@ -236,7 +236,7 @@ impl Backup {
         let earlier = saved.signed_list().map(|it| it.roster.members).unwrap_or_default();
         let mut members = newer.map(|it| it.roster.members).unwrap_or_default();
         members.retain(|id, member| {
-            let own = self.client_key(*id).map(|keys| SigningKey::new(&keys.signing).public());
+            let own = self.client_key(*id).as_ref().map(listed_key);
             ![None, own, earlier.get(id).and_then(|it| it.key)].contains(&member.key)
         });
         members.into_keys().collect()

@@ -1,13 +1,13 @@
-//! Scenes in which a guest tries to get more from its host than Y1 to Y3 and Y9 allow.
+//! Scenes in which a guest tries to get more from its host than K6, Y1 to Y3 and Y9 allow.
 
 use protocol::bodies::encode_echo;
-use shared_registers::ids::{Batch, Seq, Term};
+use shared_registers::ids::{Batch, ClientId, Seq, Term};
 use shared_registers::layout::DropReason;
 use shared_registers::record::{self, ECHO_BYTES, MARKED};
 use testing::bodies::{self, accept, change};
 use testing::guests::Guests;
 use testing::hosts::id;
-use testing::keys::order;
+use testing::keys::{order, order_key};
 
 use super::world::{boot, cut_power, marking, propose, sync, without_guests};
 
@@ -28,6 +28,14 @@ fn forge(cluster: &mut Guests, i: usize, frame: &[u8]) -> Option<Vec<u8>> {
 fn fills_echo(cluster: &mut Guests, seq: Seq) -> bool {
     let frame = encode_echo(id(0), record::offer(Term(0), Batch(1), seq));
     forge(cluster, 1, &frame).expect("an ECHO is never dropped").len() > ECHO_BYTES
+}
+
+pub(super) fn no_guest_can_propose_for_a_listener() {
+    let mut cluster = marking(1);
+    let listener = (0, order_key(ClientId(0), id(0)));
+    cluster.hosts.host(0).set_client_keys(vec![None], [listener].into());
+    assert_eq!(forge(&mut cluster, 0, &proposal(b"with a valid MAC")), None);
+    assert_eq!(cluster.hosts.dropped(0, DropReason::UnknownClient), 1);
 }
 
 pub(super) fn only_the_first_unsynced_record_goes_ahead() {

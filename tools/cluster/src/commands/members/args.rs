@@ -27,6 +27,9 @@ pub enum ClientCommand {
         #[arg(long, default_value_t = 1,
               value_parser = clap::value_parser!(u32).range(1..MAX_CLIENTS as i64))]
         count: u32,
+        /// Make clients that can listen to the messages, and cannot send any.
+        #[arg(long)]
+        listen_only: bool,
         /// Where and how to make the change.
         #[command(flatten)]
         change: ChangeArgs,

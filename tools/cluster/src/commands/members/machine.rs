@@ -18,7 +18,7 @@ use cluster_folder::{Folder, clients};
 use coordination_client::admin::ETCD_SPACE;
 use coordination_client::key_file::{self, KeyFile};
 use nix::unistd::{Uid, User};
-use shared_registers::cluster::Paths;
+use shared_registers::cluster::{ClientKeys, Paths, load_keys};
 use shared_registers::ids::ClientId;
 use zeroize::Zeroizing;
 
@@ -229,6 +229,7 @@ pub(super) fn install(args: &InstallArgs) -> Result<()> {
     let example = match cluster.application == coordination::NAME {
         true if *last > 0 => example(dir, &flag),
         true => example(dir, &format!("{flag} --client 0")),
+        false if is_listen_only(dir, *last) => format!("listen{flag} --client {last} --until now"),
         false => format!("send{flag} --client {last} hello"),
     };
     let keys =
@@ -236,6 +237,11 @@ pub(super) fn install(args: &InstallArgs) -> Result<()> {
     let sudo = sudo(is_usual).unwrap_or_default();
     let at = dir.display();
     output::print(&format!("Installed {keys} in {at}. Try:\n  {sudo}difato {example}"))
+}
+
+fn is_listen_only(dir: &Path, client: u32) -> bool {
+    let keys = load_keys::<ClientKeys>(&Paths::new(dir).client_keys(ClientId(client)));
+    keys.is_ok_and(|keys| keys.listen_only)
 }
 
 pub(super) fn receive(args: &ReceiveArgs) -> Result<()> {

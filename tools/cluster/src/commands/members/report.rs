@@ -37,6 +37,8 @@ struct ClientRow {
     key_file: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     machine: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    listen_only: bool,
     /// Set if the client may have exported files with space keys, which no command updates.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     exported: bool,
@@ -73,7 +75,16 @@ impl Report {
             let machine = machines.of_client(id).map(|it| it.name.clone());
             let state = if active { "active" } else { "revoked" };
             let exported = active && has_space_keys && holders.is_exported(id, &machines);
-            ClientRow { id, state, key_file, machine, exported, not_yet_in_force: false }
+            let listen_only = list.is_some_and(|list| list.is_listen_only(id));
+            ClientRow {
+                id,
+                state,
+                key_file,
+                machine,
+                listen_only,
+                exported,
+                not_yet_in_force: false,
+            }
         };
         let expected = list.map(|list| Notice::of(&list.roster)).unwrap_or_default();
         let hosts = servers::notices(folder).into_iter();
@@ -109,12 +120,16 @@ impl Report {
         // The state has the width of "revoked" in every list, so that the rows of two lists align.
         let head = ["client", "state  ", "key file", last].map(str::to_owned).to_vec();
         let row = |client: &ClientRow| {
-            let ClientRow { id, state, key_file, machine, exported, not_yet_in_force } = client;
+            let ClientRow { id, state, key_file, machine, listen_only, exported, not_yet_in_force } =
+                client;
             let mut cells = vec![id.to_string(), (*state).to_owned()];
             if key_file.is_some() || machine.is_some() {
                 cells.push(key_file.clone().unwrap_or_default());
             }
             cells.extend(machine.clone());
+            if *listen_only && let Some(last) = cells.last_mut() {
+                *last += "  (listen-only)";
+            }
             if *exported && let Some(last) = cells.last_mut() {
                 *last += "  (exported)";
             }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use cluster_folder::{Folder, registers};
+use protocol::messages::Status;
 use protocol::roster::slots::Notice;
 use protocol::roster::{Roster, slots};
 use shared_registers::ids::ServerId;
@@ -13,7 +14,8 @@ use shared_registers::ids::ServerId;
 use crate::addresses::span_machines;
 use crate::error::bad_input;
 use crate::final_check::hosts::own_notice;
-use crate::health::STATUS_TIMEOUT;
+use crate::health::counters::by_name;
+use crate::health::{STATUS_TIMEOUT, readiness};
 use crate::session::{self, Operator};
 
 /// How long a running host agent may take to use a new list.
@@ -51,6 +53,34 @@ pub(super) fn any_answers(folder: &Folder) -> Result<bool> {
         .block_on(operator.query_status(STATUS_TIMEOUT))
         .iter()
         .any(Result::is_ok))
+}
+
+/// K6: refuses a listen-only client where it could not listen.
+pub(super) fn check_listen_only(folder: &Folder, force: bool) -> Result<()> {
+    if folder.cluster.application == coordination::NAME {
+        return Err(bad_input(
+            "nobody can listen to the coordination service; give an ordinary client only the right \
+             to read, with `difato space change --read`",
+        ));
+    }
+    if force || folder.has_never_run() {
+        return Ok(());
+    }
+    // A host of release 0.7.0 takes such a client as revoked. A built-in guest has its host's
+    // release, but the operator's own program says nothing about it.
+    let is_upgraded = |status: &Status| {
+        let is_new = by_name(status, "listener_buffer_bytes").is_some();
+        if is_new || folder.cluster.program().is_some() {
+            Ok(true)
+        } else {
+            Err("runs an earlier release, which refuses a listen-only client; upgrade".to_owned())
+        }
+    };
+    let dir = folder.paths.dir();
+    let operator = Operator::load_or_derive(dir)?;
+    session::runtime()?
+        .block_on(readiness::all_have_switched(&operator, dir, is_upgraded))
+        .map(drop)
 }
 
 /// Refuses a change that would fork the list.

@@ -284,7 +284,7 @@ fn enrol(folder: &Folder, mut machine: Machine, package: Option<&Path>) -> Resul
     check_id(&folder, &machine)?;
     if machine.client == NO_ID {
         // Any existing id may have been given to a machine by hand.
-        let (ids, _) = store(&folder, &Change::Add(1), false)?;
+        let (ids, _) = store(&folder, &Change::Add { count: 1, listen_only: false }, false)?;
         machine.client = *ids.first().expect("one was asked for");
     }
     let listed = Machines::load(&folder.paths)?;

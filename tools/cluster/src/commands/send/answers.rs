@@ -1,6 +1,7 @@
 //! Prints the answers of `difato send` on stdout, one line per message.
 //!
-//! The lines are only a report. All messages are sent even if stdout is closed.
+//! The lines are only a report, so all messages are sent even if stdout fails. A reader that closes
+//! its pipe has chosen not to read them, which is no failure.
 
 use std::io::IsTerminal;
 use std::{io, thread};
@@ -9,6 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::{ClientError, OrderNumber, Outcome, Reply};
 use coordination_client::escape::escape;
+use protocol::application::{Application, Log};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -67,12 +69,14 @@ pub(super) struct Answers {
     to: mpsc::UnboundedSender<String>,
     /// At most [`QUEUE_BYTES`], and the answers to the messages that were in flight then.
     queued_bytes: watch::Sender<usize>,
-    done: oneshot::Receiver<()>,
+    done: oneshot::Receiver<anyhow::Result<()>>,
 }
 
 impl Answers {
-    pub(super) fn start(args: &SendArgs) -> Answers {
-        let format = match args.replies.unwrap_or_else(|| io::stdout().is_terminal()) {
+    pub(super) fn start(args: &SendArgs, application: &str) -> Answers {
+        // The reply of `log` only repeats the order number, in binary.
+        let is_worth_showing = io::stdout().is_terminal() && application != Log.application_name();
+        let format = match args.replies.unwrap_or(is_worth_showing) {
             _ if args.json => Format::Json,
             true => Format::Replies,
             false => Format::Numbers,
@@ -82,9 +86,8 @@ impl Answers {
         let queued_bytes = watch::Sender::new(0);
         let queued = queued_bytes.clone();
         thread::spawn(move || {
-            write(lines, &queued);
             // The receiver may have been dropped.
-            let _ = tell.send(());
+            let _ = tell.send(write(lines, &queued));
         });
         Answers { format, to, queued_bytes, done }
     }
@@ -102,10 +105,10 @@ impl Answers {
         let _ = self.to.send(line);
     }
 
-    /// Waits until all lines are written, or stdout is closed.
-    pub(super) async fn finish(self) {
+    /// Waits until all lines are written, or stdout has failed.
+    pub(super) async fn finish(self) -> anyhow::Result<()> {
         drop(self.to);
-        let _ = self.done.await;
+        self.done.await?
     }
 }
 
@@ -114,25 +117,28 @@ fn memory(line: &str) -> usize {
     line.len() + 2 * size_of::<String>()
 }
 
-fn write(mut lines: mpsc::UnboundedReceiver<String>, queued_bytes: &watch::Sender<usize>) {
+fn write(
+    mut lines: mpsc::UnboundedReceiver<String>,
+    queued_bytes: &watch::Sender<usize>,
+) -> anyhow::Result<()> {
     let mut output = Output::new();
-    let mut wanted = true;
+    let mut written = Ok(());
     while let Some(line) = lines.blocking_recv() {
         queued_bytes.send_modify(|bytes| *bytes -= memory(&line));
-        if !wanted {
+        if written.is_err() {
             continue;
         }
-        let written = output.line(&line).and_then(|()| match lines.is_empty() {
+        written = output.line(&line).and_then(|()| match lines.is_empty() {
             true => output.flush(),
             false => Ok(()),
         });
-        if let Err(error) = written {
-            wanted = false;
-            if !error.is::<OutputClosed>() {
-                output::eprint(&format!("{error:#}; still sending the messages"));
-            }
+        if let Err(error) = &written
+            && !error.is::<OutputClosed>()
+        {
+            output::eprint(&format!("{error:#}; still sending the messages"));
         }
     }
+    written.or_else(|error| if error.is::<OutputClosed>() { Ok(()) } else { Err(error) })
 }
 
 #[cfg(test)]

@@ -9,24 +9,34 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::BoolishValueParser;
 
-use crate::environment;
-use crate::units::time;
+use crate::units::time_above_zero;
+use crate::{delimiter, environment};
 
 /// `difato send`.
-#[derive(Args, Default)]
+#[derive(Args, Clone, Default)]
 pub struct SendArgs {
     /// The cluster's folder.
     #[arg(long, env = environment::DIR)]
     pub(crate) dir: PathBuf,
-    /// The client id.
+    /// The client id [default: the lowest id above 0 with a key file here, preferably an unused
+    /// one].
     #[arg(long, value_name = "C", env = environment::CLIENT)]
-    pub(crate) client: u32,
+    pub(crate) client: Option<u32>,
     /// The messages, in the order in which to send them.
-    #[arg(value_name = "MESSAGE", conflicts_with = "lines")]
+    #[arg(value_name = "MESSAGE", group = "input")]
     pub(crate) messages: Vec<OsString>,
     /// Send every line of standard input as a message, without its line break.
-    #[arg(long)]
+    #[arg(long, group = "input")]
     pub(crate) lines: bool,
+    /// Split standard input into messages at this byte, such as `nul` or `,`.
+    #[arg(long, value_name = "BYTE", group = "input", value_parser = delimiter::byte)]
+    pub(crate) delimiter: Option<u8>,
+    /// Send this file as one message. `-` is standard input.
+    #[arg(long, value_name = "FILE", group = "input")]
+    pub(crate) file: Option<PathBuf>,
+    /// Send the payloads of the lines that `listen --json` has printed, from standard input.
+    #[arg(long, group = "input")]
+    pub(crate) from_json: bool,
     /// Skip the first N messages or lines, because an earlier run already sent them.
     #[arg(long, value_name = "N", default_value_t = 0, overrides_with = "skip")]
     pub(crate) skip: u64,
@@ -34,15 +44,16 @@ pub struct SendArgs {
     /// value that the earlier run printed.
     #[arg(long, value_name = "SESSION.FIRST-LAST", overrides_with = "resume")]
     pub(crate) resume: Option<Unanswered>,
-    /// Share the key with processes on other machines. Without this, the first `send` on a machine
-    /// takes over the key's session.
+    /// Share the key with processes on other machines. Without this, `send --client` takes over the
+    /// key's session, unless another `send` has it on this machine.
     #[arg(long)]
     pub(crate) share: bool,
     /// Give up if a message has no answer after this time, such as 5, 0.5, 30s or 2m.
-    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = timeout)]
+    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = time_above_zero)]
     #[arg(env = environment::TIMEOUT, overrides_with = "timeout")]
     pub(crate) timeout: Duration,
-    /// Print the application's reply after each order number [default: only on a terminal].
+    /// Print the application's reply after each order number [default: only on a terminal, and
+    /// not for `log`].
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = BoolishValueParser::new(),
           hide_possible_values = true)]
@@ -52,8 +63,21 @@ pub struct SendArgs {
     pub(crate) json: bool,
 }
 
-fn timeout(text: &str) -> Result<Duration, &'static str> {
-    Some(time(text)?).filter(|time| !time.is_zero()).ok_or("expected a time above 0")
+impl SendArgs {
+    pub(super) fn reads_input(&self) -> bool {
+        self.lines || self.from_json || self.delimiter.is_some() || self.file.is_some()
+    }
+
+    /// Whether `send` must use a lane. A client that the user has not named may belong to another
+    /// sender, whose session must not end.
+    pub(super) fn shares(&self) -> bool {
+        self.share || self.client.is_none()
+    }
+
+    /// The word for what `--skip` counts.
+    pub(super) fn noun(&self) -> &'static str {
+        if self.lines { "line" } else { "message" }
+    }
 }
 
 /// Requests of a client's session that had no answer.

@@ -1,7 +1,10 @@
-//! Explains how to continue after `difato send` failed.
+//! Explains how to continue after `difato send` has failed.
 //!
-//! The outcomes of the messages go in. Two lines come out: which messages were or may have been
-//! ordered, and which flags send the rest without duplicates.
+//! People and scripts follow this advice blindly, so it must neither repeat a message nor leave one
+//! out. The client is a pipeline, so the messages of a run fall into three stretches: those that
+//! were answered, those that were sent, and those that were not. The sent ones have consecutive
+//! ids, and are sent again under these ids. If the servers can no longer tell what became of them,
+//! no flag is right, and the advice says how to find out.
 
 use client::{ClientError, Outcome};
 use shared_registers::ids::OrderId;
@@ -13,93 +16,137 @@ use crate::commands::send::args::{SendArgs, Unanswered};
 pub(super) struct Rest {
     /// The number of leading messages that were ordered.
     ordered: u64,
-    /// The first and last message that may have been ordered, or be ordered later.
-    unknown: Option<(u64, u64)>,
-    /// The value for `--resume`. If it is `None`, their outcome stays unknown.
-    again: Option<Unanswered>,
+    /// The ids of the next messages, which may have been ordered, or be ordered later.
+    unknown: Option<Unanswered>,
+    /// Whether the servers still recognise those ids.
+    can_resume: bool,
 }
 
 impl Rest {
-    /// The first `ordered` messages were ordered. `failed` lists later messages by their number in
-    /// this run. `unanswered` lists this client's unanswered requests, and `before` those of an
-    /// earlier run.
+    /// The first `ordered` messages were ordered. `later` has the results of the next ones, and
+    /// begins with a failure. `unanswered` lists this client's unanswered requests, and `before`
+    /// those of an earlier run.
     pub(super) fn new(
         ordered: u64,
-        failed: &[(u64, ClientError)],
+        later: &[Result<(), ClientError>],
         unanswered: &[OrderId],
         before: Option<Unanswered>,
     ) -> Rest {
-        let id_of = |error: &ClientError| match error.outcome() {
-            // If the error has no id, use the first unanswered one. It exists if anything was sent.
-            Outcome::Unknown { id } => id.or(unanswered.first().copied()),
-            _ => None,
+        let errors = || later.iter().filter_map(|result| result.as_ref().err());
+        let is_over = |error: &ClientError| match error {
+            ClientError::Deadline(why) => why.later_session.is_some() || why.lost,
+            _ => false,
         };
-        let mut unknown = failed.iter().filter_map(|(place, e)| Some((*place, id_of(e)?, e)));
-        let Some((first, id, why)) = unknown.next() else {
-            return Rest::untried(ordered, before);
+        // The session and count of the first message that is not known to be ordered.
+        let first = match (before, errors().next().map(ClientError::outcome)) {
+            (Some(before), _) => Some((before.session, before.first + ordered)),
+            (None, Some(Outcome::Unknown { id })) => {
+                // An error about the keys has no id. The list is then empty if nothing was sent.
+                id.or(unanswered.first().copied()).map(|id| (id.session, id.count))
+            }
+            (None, _) => None,
         };
-        // Some between them may have been answered.
-        let named = unknown.map(|(_, id, _)| id).chain(unanswered.iter().copied());
-        let earlier = before.map(|before| (before.session, before.last));
-        let all = named.map(|id| (id.session, id.count)).chain(earlier);
-        let last = all.filter(|(session, _)| *session == id.session).map(|(_, count)| count).max();
-        let last = last.map_or(id.count, |last| last.max(id.count));
-        let overtaken =
-            matches!(why, ClientError::Deadline(why) if why.later_session.is_some() || why.lost);
-        let again = Unanswered { session: id.session, first: id.count, last };
-        let unknown = Some((first, first + (last - id.count)));
-        Rest { ordered, unknown, again: (!overtaken).then_some(again) }
+        let unknown = first.and_then(|(session, first)| {
+            // A message that was answered counts too. Under a new id it would be ordered again.
+            let was_sent = |result: &Result<(), ClientError>| match result {
+                Ok(()) => true,
+                Err(error) => {
+                    matches!(
+                        error.outcome(),
+                        Outcome::Ordered { .. } | Outcome::Unknown { id: Some(_) }
+                    )
+                }
+            };
+            let by_results = later.iter().rposition(was_sent).map(|index| first + index as u64);
+            let by_list = unanswered.last().map(|id| id.count);
+            let last = by_results.max(by_list).max(before.map(|before| before.last))?;
+            (first <= last).then_some(Unanswered { session, first, last })
+        });
+        Rest { ordered, unknown, can_resume: !errors().any(is_over) }
     }
 
-    /// The only unknown messages are those that an earlier run sent and this run did not reach.
-    fn untried(ordered: u64, before: Option<Unanswered>) -> Rest {
-        let left = before.map(|before| Unanswered { first: before.first + ordered, ..before });
-        let again = left.filter(|left| left.first <= left.last);
-        let unknown = again.map(|left| (ordered + 1, ordered + 1 + left.last - left.first));
-        Rest { ordered, unknown, again }
-    }
-
-    /// The lines that report the outcomes and the flags for the next run.
-    pub(super) fn lines(&self, args: &SendArgs) -> Vec<String> {
-        let Rest { ordered, unknown, again } = *self;
-        let span = |from: u64, to: u64| {
-            let (what, from, to) =
-                (if args.lines { "line" } else { "message" }, args.skip + from, args.skip + to);
-            if from == to { format!("{what} {from}") } else { format!("{what}s {from} to {to}") }
+    /// The lines that report the outcomes and the flags for the next run of this `client`.
+    /// `is_input_bad` is set if the input itself has ended this run.
+    pub(super) fn lines(&self, args: &SendArgs, client: u32, is_input_bad: bool) -> Vec<String> {
+        let Rest { ordered, unknown, can_resume } = *self;
+        let (noun, done) = (args.noun(), args.skip + ordered);
+        let span = |after: u64, count: u64| match count {
+            1 => (format!("{noun} {}", after + 1), "was"),
+            _ => (format!("{noun}s {} to {}", after + 1, after + count), "were"),
         };
-        let were = |first, last| if first == last { "was" } else { "were" };
         let mut told = Vec::new();
         if ordered > 0 {
-            told.push(format!("{} {} ordered", span(1, ordered), were(1, ordered)));
+            let (messages, were) = span(args.skip, ordered);
+            // After a power failure, the servers may have lost what they had answered.
+            told.push(format!(
+                "{messages} {were} {}",
+                if can_resume { "ordered" } else { "answered" }
+            ));
         }
+        let same = if args.messages.is_empty() {
+            "the same command and input"
+        } else {
+            "the same command"
+        };
         let without = if args.resume.is_some() { ", and without --resume" } else { "" };
-        let (flags, what) = match (unknown, again) {
+        let advice = match unknown.map(|ids| (ids, span(done, ids.last - ids.first + 1))) {
             // The error says it all.
-            (None, _) if ordered == 0 => return Vec::new(),
-            (None, _) => {
+            None if ordered == 0 => return Vec::new(),
+            None if is_input_bad => {
                 told.push("the rest was not".to_owned());
-                (format!("--skip {}{without}", args.skip + ordered), "the rest")
+                let next = done + 1;
+                format!(
+                    "to send the rest, correct {noun} {next}, and use the same command with \
+                     --skip {done}{without}"
+                )
             }
-            (Some((first, last)), Some(again)) => {
-                let may = "may have been ordered, or be ordered later";
-                told.push(format!("{} {may}", span(first, last)));
-                let skip = args.skip + first - 1;
-                let skip = if skip > 0 { format!("--skip {skip} ") } else { String::new() };
-                (format!("{skip}--resume {again}"), "the rest without duplicates")
+            None => {
+                told.push("the rest was not".to_owned());
+                format!("to send the rest, use {same} with --skip {done}{without}")
             }
-            (Some((first, last)), None) => {
-                let were = were(first, last);
-                told.push(format!(
-                    "whether {} {were} ordered stays unknown; check with `difato listen`",
-                    span(first, last)
-                ));
-                (format!("--skip {}{without}", args.skip + last), "the later messages")
+            Some((ids, (messages, _))) if can_resume => {
+                told.push(format!("{messages} may have been ordered, or be ordered later"));
+                let mut flags = String::new();
+                // The next run could choose another client. If a run named this one without
+                // `--share`, it would end the session of whoever else uses that client.
+                if args.client.is_none() {
+                    flags +=
+                        &format!("--client {client} {}", if args.share { "" } else { "--share " });
+                }
+                if done > 0 {
+                    flags += &format!("--skip {done} ");
+                }
+                format!(
+                    "to send the rest without duplicates, use {same} with {flags}--resume {ids}"
+                )
+            }
+            Some((ids, (messages, were))) => {
+                told.push(format!("whether {messages} {were} ordered stays unknown"));
+                format!("to send the rest, {}", look_it_up(args, client, ids, done))
             }
         };
-        let input = if args.lines { " and input" } else { "" };
-        let advice = format!("to send {what}, use the same command{input} with {flags}");
-        vec![told.join("; "), advice]
+        let mut lines = vec![told.join("; "), advice];
+        // Servers that have lost the earlier messages of a session wait for them in silence.
+        if let Some(ids) = unknown.filter(|_| can_resume && ordered == 0 && args.resume.is_some()) {
+            let instead = look_it_up(args, client, ids, done);
+            lines.push(format!(
+                "that cannot succeed if the cluster was restored since the first run; in that \
+                 case, {instead}"
+            ));
+        }
+        lines
     }
+}
+
+/// The way on if the servers cannot say what became of the messages with these `ids`, which follow
+/// the first `done`.
+fn look_it_up(args: &SendArgs, client: u32, ids: Unanswered, done: u64) -> String {
+    let (noun, next, Unanswered { session, first, .. }) = (args.noun(), done + 1, ids);
+    let without = if args.resume.is_some() { ", in place of --resume" } else { "" };
+    format!(
+        "find your last {noun} with `difato listen --json` ({noun} {next} has client {client}, \
+         session {session} and count {first}), and give its number in your input as --skip{without}"
+    )
 }
 
 #[cfg(test)]
@@ -107,16 +154,17 @@ mod tests {
     use super::*;
 
     fn args(lines: bool, skip: u64, resume: Option<Unanswered>) -> SendArgs {
-        SendArgs { lines, skip, resume, ..SendArgs::default() }
+        let messages = if lines { Vec::new() } else { vec!["x".into()] };
+        SendArgs { client: Some(2), messages, lines, skip, resume, ..SendArgs::default() }
     }
 
     const AGAIN: Unanswered = Unanswered { session: 17, first: 300, last: 363 };
 
     #[test]
     fn it_is_told_what_became_of_all_and_what_to_type() {
-        let some = Rest { ordered: 299, unknown: Some((300, 363)), again: Some(AGAIN) };
+        let some = Rest { ordered: 299, unknown: Some(AGAIN), can_resume: true };
         assert_eq!(
-            some.lines(&args(true, 0, None)),
+            some.lines(&args(true, 0, None), 2, false),
             [
                 "lines 1 to 299 were ordered; lines 300 to 363 may have been ordered, or be \
                  ordered later",
@@ -124,51 +172,58 @@ mod tests {
                  299 --resume 17.300-363"
             ]
         );
-        let one = Rest { ordered: 0, unknown: Some((1, 1)), again: Some(AGAIN) };
+        let one = Rest { ordered: 0, unknown: Some(Unanswered { last: 300, ..AGAIN }), ..some };
         assert_eq!(
-            one.lines(&args(false, 0, None)),
+            one.lines(&SendArgs { client: None, ..args(false, 0, None) }, 2, false),
             [
                 "message 1 may have been ordered, or be ordered later",
-                "to send the rest without duplicates, use the same command with --resume \
-                 17.300-363"
+                "to send the rest without duplicates, use the same command with --client 2 --share \
+                 --resume 17.300-300"
             ]
         );
-        let lost = Rest { ordered: 0, unknown: Some((1, 64)), again: None };
+        let lost = Rest { ordered: 0, unknown: Some(AGAIN), can_resume: false };
         assert_eq!(
-            lost.lines(&args(false, 299, Some(AGAIN))),
+            lost.lines(&args(false, 299, Some(AGAIN)), 2, false),
             [
-                "whether messages 300 to 363 were ordered stays unknown; check with `difato \
-                 listen`",
-                "to send the later messages, use the same command with --skip 363, and without \
-                 --resume"
+                "whether messages 300 to 363 were ordered stays unknown",
+                "to send the rest, find your last message with `difato listen --json` (message 300 \
+                 has client 2, session 17 and count 300), and give its number in your input as \
+                 --skip, in place of --resume"
             ]
         );
-        let clear = Rest { ordered: 5, unknown: None, again: None };
-        let told = clear.lines(&args(false, 0, None));
+        let clear = Rest { ordered: 5, unknown: None, can_resume: true };
+        let told = clear.lines(&args(false, 0, None), 2, false);
         assert_eq!(told[0], "messages 1 to 5 were ordered; the rest was not");
         assert!(told[1].ends_with("with --skip 5"), "{told:?}");
-        let nothing = Rest { ordered: 0, unknown: None, again: None };
-        assert_eq!(nothing.lines(&args(false, 0, None)), Vec::<String>::new());
+        assert!(clear.lines(&args(true, 0, None), 2, true)[1].contains("correct line 6, and"));
+        let stuck =
+            Rest { can_resume: true, ..lost }.lines(&args(true, 299, Some(AGAIN)), 2, false);
+        assert!(stuck[2].contains("if the cluster was restored"), "{stuck:?}");
+        let nothing = Rest { ordered: 0, ..clear };
+        assert_eq!(nothing.lines(&args(false, 0, None), 2, false), Vec::<String>::new());
     }
+
+    fn id(count: u64) -> OrderId {
+        OrderId { session: 17, count, ..OrderId::default() }
+    }
+
+    const UNKNOWN: Result<(), ClientError> = Err(ClientError::Closed);
 
     #[test]
     fn what_an_earlier_run_sent_stays_unknown_until_it_is_answered() {
+        let again = Some(Unanswered { first: 302, ..AGAIN });
         // Some of it was answered, and one more was sent again.
-        let gone = |_| ClientError::Closed;
-        let id = |count| OrderId { session: 17, count, ..OrderId::default() };
-        let rest = Rest::new(2, &[(3, gone(()))], &[id(302)], Some(AGAIN));
-        let again = Unanswered { first: 302, ..AGAIN };
-        assert_eq!(rest, Rest { ordered: 2, unknown: Some((3, 64)), again: Some(again) });
-        // One before it was refused, and one was ordered.
-        let rest = Rest::new(2, &[(5, gone(()))], &[id(304)], None);
-        assert_eq!(rest.unknown, Some((5, 5)));
+        assert_eq!(Rest::new(2, &[UNKNOWN], &[id(302)], Some(AGAIN)).unknown, again);
         // It was stopped before it came to the rest.
-        let rest = Rest::new(2, &[], &[], Some(AGAIN));
-        assert_eq!(rest, Rest { ordered: 2, unknown: Some((3, 64)), again: Some(again) });
-        let rest = Rest::new(64, &[], &[], Some(AGAIN));
-        assert_eq!(rest, Rest { ordered: 64, unknown: None, again: None });
+        assert_eq!(Rest::new(2, &[], &[], Some(AGAIN)).unknown, again);
+        assert_eq!(Rest::new(64, &[], &[], Some(AGAIN)).unknown, None);
         // Nothing was sent at all.
-        let rest = Rest::new(0, &[(1, gone(()))], &[], None);
-        assert_eq!(rest, Rest { ordered: 0, unknown: None, again: None });
+        assert_eq!(Rest::new(0, &[UNKNOWN], &[], None).unknown, None);
+    }
+
+    #[test]
+    fn an_answered_message_behind_an_unanswered_one_is_resumed_too() {
+        let rest = Rest::new(2, &[UNKNOWN, Ok(()), Ok(()), UNKNOWN], &[id(3)], None);
+        assert_eq!(rest.unknown, Some(Unanswered { session: 17, first: 3, last: 5 }));
     }
 }

@@ -17,7 +17,7 @@ use crate::{output, session};
 const CLEAR: &str = "\x1b[H\x1b[J";
 
 pub(super) fn run(args: &StatusArgs, source: Source) -> Result<()> {
-    session::force_exit_after_interrupt();
+    session::force_exit_after_interrupt(false);
     until_interrupted(async {
         tokio::select! {
             failed = repeat(args, source) => failed,

@@ -263,7 +263,8 @@ impl UnsentRotation {
             return is_likely.then_some(UnsentRotation { warning, reports: None });
         }
         for signing in former.into_iter().rev().take(FORMER_KEYS_TRIED) {
-            let keys = ClientKeys { signing, orders: Vec::new(), replies: Vec::new() };
+            let keys =
+                ClientKeys { signing, orders: Vec::new(), replies: Vec::new(), listen_only: false };
             let operator = Operator::of_client_0(&folder.cluster, &keys).ok()?;
             let reports = operator.query_status(STATUS_TIMEOUT).await;
             if reports.iter().flatten().filter(|status| is_verified(status)).count() > f {
