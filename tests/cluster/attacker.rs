@@ -208,8 +208,16 @@ impl RawClient {
 
     /// Its request `count` of session 1.
     pub(crate) fn order(&self, cluster: &Cluster, count: u64, payload: &str) -> OrderMessage {
+        self.order_with_id(cluster, OrderId { client: self.id, session: 1, count }, payload)
+    }
+
+    /// Its first request of a session.
+    pub(crate) fn first_order(&self, cluster: &Cluster, session: u64) -> OrderMessage {
+        self.order_with_id(cluster, OrderId { client: self.id, session, count: 1 }, "first")
+    }
+
+    fn order_with_id(&self, cluster: &Cluster, id: OrderId, payload: &str) -> OrderMessage {
         let keys: Vec<MacKey> = self.keys.orders.iter().map(|key| key.mac_key()).collect();
-        let id = OrderId { client: self.id, session: 1, count };
         OrderMessage::new(&cluster.description.id(), id, payload.as_bytes().to_vec(), &keys)
     }
 

@@ -1,5 +1,5 @@
-//! Tests signatures (section 7): a client whose MACs are valid for only one host, an honest client
-//! that a compromised guest asks to sign, and clusters whose clients always sign.
+//! Tests signatures (section 7): a client whose MACs are valid for one host or none, an honest
+//! client that a compromised guest asks to sign, and clusters whose clients always sign.
 
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use shared_registers::link::{Link, Party};
 
 use crate::DIFATO;
 use crate::attacker::RawClient;
+use crate::pipelines::shell;
 use testing::acceptor::Acceptor;
 use testing::processes::background::Background;
 use testing::processes::clients::{Caller, Traffic, one_order};
@@ -22,15 +23,15 @@ use testing::processes::{Builder, Cluster, Role, until};
 const CHANGE_MS: u64 = 300;
 const CAP_MS: u64 = 600;
 
-#[test]
-fn a_client_that_pleases_one_host_at_a_time_has_few_sequencers_changed() {
-    let builder = Builder::new(DIFATO).set("change_ms", CHANGE_MS).set("change_cap_ms", CAP_MS);
-    let cluster = builder.start();
-    let mut traffic = Traffic::start(&cluster, 0, 8);
+fn impatient_cluster() -> Cluster {
+    Builder::new(DIFATO).set("change_ms", CHANGE_MS).set("change_cap_ms", CAP_MS).start()
+}
+
+/// Lets `send` send a request that the sequencer's host refuses, each time in a later session.
+/// Requires that this ends only a few terms. Returns the last session.
+fn assert_few_changes(cluster: &Cluster, traffic: &mut Traffic, mut send: impl FnMut(u64)) -> u64 {
     traffic.await_more(100);
     let (n, began) = (cluster.n() as u64, cluster.term());
-    let liar = RawClient::new(&cluster, 1);
-    let mut connections: Vec<_> = cluster.ids().map(|id| liar.dial(&cluster, id)).collect();
     let on_probation = || {
         let holds = |id: &u16| cluster.counter(*id, "clients_on_probation") > 0;
         cluster.ids().filter(holds).count()
@@ -39,25 +40,36 @@ fn a_client_that_pleases_one_host_at_a_time_has_few_sequencers_changed() {
     let mut session = 0;
     while on_probation() < 2 {
         session += 1;
-        let (term, last) = (cluster.term(), (cluster.sequencer() + 2) % 3);
-        let order = liar.order_for(&cluster, session, last);
-        connections.iter_mut().for_each(|connection| connection.order(&order));
+        let term = cluster.term();
+        send(session);
         until("the sequencer is changed, or nobody minds", || {
             cluster.term() > term || on_probation() >= 2
         });
         assert!(cluster.term() - began <= n * n / 2, "{} changes", cluster.term() - began);
     }
-    // Further bad MACs have no effect.
+    // Further such requests have no effect.
     let term = cluster.term();
     let start = Instant::now();
     until("three times the longest patience has passed", || {
         session += 1;
-        let order = liar.order_for(&cluster, session, (cluster.sequencer() + 2) % 3);
-        connections.iter_mut().for_each(|connection| connection.order(&order));
+        send(session);
         start.elapsed() > Duration::from_millis(3 * CAP_MS)
     });
     traffic.await_more(100);
     assert_eq!(cluster.term(), term, "a client on probation changed the sequencer");
+    session
+}
+
+#[test]
+fn a_client_that_pleases_one_host_at_a_time_has_few_sequencers_changed() {
+    let cluster = impatient_cluster();
+    let mut traffic = Traffic::start(&cluster, 0, 8);
+    let liar = RawClient::new(&cluster, 1);
+    let mut connections: Vec<_> = cluster.ids().map(|id| liar.dial(&cluster, id)).collect();
+    let session = assert_few_changes(&cluster, &mut traffic, |session| {
+        let order = liar.order_for(&cluster, session, (cluster.sequencer() + 2) % 3);
+        connections.iter_mut().for_each(|connection| connection.order(&order));
+    });
     // And is served as soon as it signs.
     let order = liar.order_for(&cluster, session + 1, 0);
     let sequencer = usize::from(cluster.sequencer());
@@ -68,6 +80,30 @@ fn a_client_that_pleases_one_host_at_a_time_has_few_sequencers_changed() {
     });
     let answers = traffic.finish();
     answers.assert_delivered_in(&one_order(&cluster.folder, answers.last().max(ordered)));
+}
+
+#[test]
+fn k6_an_auditor_that_sends_and_signs_anyway_has_few_sequencers_changed() {
+    let cluster = impatient_cluster();
+    shell(&cluster.folder, "difato client add --listen-only").run().done();
+    until("all guests know the auditor", || {
+        cluster.ids().all(|id| cluster.counter(id, "client_list") == 1)
+    });
+    let mut traffic = Traffic::start(&cluster, 0, 8);
+    let auditor = RawClient::new(&cluster, 4);
+    assert_few_changes(&cluster, &mut traffic, |session| {
+        let order = auditor.first_order(&cluster, session);
+        for id in cluster.ids() {
+            // A guest may close the connection of a client whose signature is wrong.
+            let mut connection = auditor.dial(&cluster, id);
+            connection.order(&order);
+            connection.order(&auditor.signed(&order));
+        }
+    });
+    let answers = traffic.finish();
+    let log = one_order(&cluster.folder, answers.last());
+    answers.assert_delivered_in(&log);
+    assert!(log.iter().all(|message| message.client.0 == 0));
 }
 
 /// A compromised guest that only asks every client to sign, repeatedly.
