@@ -8,12 +8,13 @@ import socket
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from unittest import mock
 from urllib.parse import urlsplit
 
 from accounts import SECRET, Accounts, difato, only_difato, outcome
-from callers import PROTOCOLS, Caller
+from callers import PROTOCOLS, Caller, to_protobuf
 from harness import run, until
 from links import LongLink
 
@@ -155,7 +156,10 @@ class Logs(Accounts):
             call()
             return re.search(rf"slow call: \w+ by .* ms of them {cause}", front.log())
 
-        until(is_named)
+        try:
+            until(is_named)
+        except AssertionError:
+            self.fail(f"no warning names this cause: {cause}\n{front.log()}")
 
     def test_a_slow_disk_is_named(self):
         folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
@@ -196,16 +200,18 @@ class Logs(Accounts):
 
     def test_a_wait_for_a_turn_is_named(self):
         self.start(enable=False)
-        difato("space", "change", self.space, "--client=0", "--max-entry-bytes=1.5MiB")
         folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.addCleanup(LongLink(folder, 0.1).close)
-        far = self.serve(self.space, f"--dir={folder}")
+        self.addCleanup(LongLink(folder, 0.2).close)
+        far = self.serve(self.space, f"--dir={folder}", "--max-txn-ops=2000")
+        # Each delete counts as 1 KiB, so only one such call is sent at a time. Long values would
+        # queue too, but on a busy machine they take longer to arrive than to get their turn.
+        deletes = [{"request_delete_range": {"key": b"k"}}] * 2000
+        request = to_protobuf("Txn", {"failure": deletes})
 
         def write_many():
-            # Only three of these are sent at a time.
-            with ThreadPoolExecutor(15) as writers:
-                value = bytes(1_000_000)
-                list(writers.map(lambda _: Caller(far).Put(key=b"key", value=value), range(15)))
+            for call in [Caller(far).open("Txn", request) for _ in range(8)]:
+                with closing(call):
+                    call.next()
 
         self.slow_line(far, "in this front end's queue", write_many)
 
