@@ -17,6 +17,9 @@ from harness import ENCRYPTED, KIND, MARKER, create_space, run, until
 
 # A hundred seeds of the suite differential take longer.
 TIMEOUT_S = 3600 if "DIFFERENTIAL_SEEDS" in os.environ else 600
+# Suites often wait, so several share a core. With all at once, each would get so little of it that
+# its waits run out.
+SUITES_AT_A_TIME = 4 * len(os.sched_getaffinity(0))
 ROOT = Path(__file__).resolve().parents[2]
 NOT_CHECKED = 77
 # These run after the others, one at a time. `bundles` counts ordered reads, and a starved query
@@ -59,20 +62,31 @@ def start_cluster(stack, folder, spaces):
 
 
 def run_suites(stack, folder, suites):
-    """Prints the result of each suite, and returns whether all have passed."""
-    deadline = time.monotonic() + TIMEOUT_S
-    running = {suite: start(stack, folder / f"{suite}.out",
+    """Prints the result of each suite as it ends, and returns whether all have passed."""
+    waiting, running, passed = list(suites), {}, []
+    while waiting or running:
+        while waiting and len(running) < SUITES_AT_A_TIME:
+            suite = waiting.pop(0)
+            process = start(stack, folder / f"{suite}.out",
                             [sys.executable, "-B", "-m", "unittest", "-v", f"test_{suite}"],
-                            SUITE=suite, TMPDIR=str(folder)) for suite in suites}
-    for suite, process in running.items():
-        with suppress(subprocess.TimeoutExpired):
-            process.wait(deadline - time.monotonic())
-        output = (folder / f"{suite}.out").read_text(errors="replace")
-        if process.returncode == 0:
-            print(f"{suite}: ok, {output.rpartition('Ran ')[2].splitlines()[0]}", flush=True)
-        else:
-            print(f"{output}\n{suite}: {'FAILED' if process.returncode else 'TIMED OUT'}")
-    return all(process.returncode == 0 for process in running.values())
+                            SUITE=suite, TMPDIR=str(folder))
+            running[suite] = process, time.monotonic() + TIMEOUT_S
+        time.sleep(0.1)
+        for suite, (process, deadline) in list(running.items()):
+            if process.poll() is not None or time.monotonic() > deadline:
+                del running[suite]
+                passed.append(report(folder, suite, process.returncode))
+    return all(passed)
+
+
+def report(folder, suite, code):
+    """Prints a suite's result, and returns whether it has passed. One that hangs has no code."""
+    output = (folder / f"{suite}.out").read_text(errors="replace")
+    if code == 0:
+        print(f"{suite}: ok, {output.rpartition('Ran ')[2].splitlines()[0]}", flush=True)
+    else:
+        print(f"{output}\n{suite}: {'FAILED' if code else 'TIMED OUT'}", flush=True)
+    return code == 0
 
 
 def search_servers(folder, servers):
