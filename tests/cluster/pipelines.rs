@@ -3,8 +3,6 @@
 
 use std::fs;
 use std::io::Write;
-use std::thread::sleep;
-use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rand::{Rng, SeedableRng};
@@ -81,35 +79,25 @@ fn whoever_follows_the_advice_through_random_time_outs_sends_each_line_once_and_
     assert_eq!(shell(&cluster.folder, "difato send end").run().done(), format!("{}\n", total + 1));
 }
 
-/// Lines 2 to 13 time out unsent, and the lane gets room while the later lines still have time.
-/// The sleeps only arrange that. The result must be the same if a slow machine upsets it.
 #[test]
 fn lines_that_time_out_in_a_lane_while_the_servers_pause_are_not_skipped() {
     let cluster = Builder::new(DIFATO).start();
     let (folder, lines) = (&cluster.folder, (1..=40).map(|line| format!("{line}\n")));
-    let lines: Vec<String> = lines.collect();
     let (send, flags) = ("exec difato send --lines", "--client 0 --share");
-    let (sending, mut input) = shell(folder, &format!("{send} {flags} --timeout 6s")).spawn_fed();
-    input.write_all(lines[0].as_bytes()).unwrap();
+    let (sending, mut input) = shell(folder, &format!("{send} {flags} --timeout 5s")).spawn_fed();
+    input.write_all(b"1\n").unwrap();
     until("the lane is open", || sending.stdout() == "1\n");
     cluster.ids().for_each(|id| cluster.pause(Role::Guest, id));
     // These lines exceed the lane's window, so they wait unsent until it is wider.
-    input.write_all(lines[1..13].concat().as_bytes()).unwrap();
-    sleep(Duration::from_secs(3));
-    // A command that has failed already reads no more.
-    let _ = input.write_all(lines[13..].concat().as_bytes());
-    drop(input);
-    sleep(Duration::from_secs(1));
-    sending.suspend();
+    input.write_all(lines.clone().skip(1).collect::<String>().as_bytes()).unwrap();
+    let said = sending.wait();
+    assert_eq!(said.code, Some(1), "{said}");
     cluster.ids().for_each(|id| cluster.resume(Role::Guest, id));
-    sleep(Duration::from_secs(3));
-    let said = sending.stop(Signal::SIGCONT);
-    if said.code != Some(0) {
-        let again = shell(folder, &format!("{send} {}", follow_advice(flags, &said)));
-        again.stdin(lines.concat().as_bytes()).run().done();
-    }
+    let again = shell(folder, &format!("{send} {}", follow_advice(flags, &said)));
+    let all: String = lines.collect();
+    again.stdin(all.as_bytes()).run().done();
     assert_eq!(shell(folder, "difato send end").run().done(), "41\n");
-    assert_eq!(shell(folder, "difato listen --raw --count 40").run().done(), lines.concat());
+    assert_eq!(shell(folder, "difato listen --raw --count 40").run().done(), all);
 }
 
 #[test]
