@@ -185,15 +185,29 @@ interrupted_play() {
 rule_on() { nsenter --net --target "$(init_of "$1")" ip rule "${@:2}"; }
 freeze_guest() { as_root "$1" sh -c "kill -STOP $(guest_of "$1")"; }
 
+# Gives the operator a `difato` in the folder `held`, which seals only once `held/go` exists.
+hold_seal() {
+    operator 'mkdir held'
+    cat >"$work/held-difato" <<'END'
+#!/bin/sh
+[ "$2" != seal ] || timeout 300 sh -c 'until [ -e /home/user/held/go ]; do sleep 0.1; done' || exit
+exec /usr/bin/difato "$@"
+END
+    give_operator "$work/held-difato" held/difato
+    operator 'chmod +x held/difato'
+}
+
 # The guard replaces a guest that hangs, and a slow play needs longer than that. So a routing rule
 # keeps later guests of the machine $1 from fetching the state, until its server has left the present
 # generation. The rule waits for `Ready`, because the host first checks that it reaches port 7001.
+# The seal in turn waits for the rule.
 withhold_state() {
     local generation no_calls=(ipproto tcp dport 7001 prohibit)
     generation=$(generation_of "$1")
     patience=300 await as_root "$1" grep -q ^Ready $switch_output
     rule_on "$1" add "${no_calls[@]}"
     freeze_guest "$1" || true # No guest runs while the guard replaces it.
+    operator 'touch held/go'
     while [[ $(generation_of "$1") == "$generation" ]]; do sleep 0.1; done
     rule_on "$1" delete "${no_calls[@]}"
 }
@@ -204,10 +218,12 @@ play_with_frozen_guest() {
     expect '' page 'Save the keys'
     inventory 'server3 server0 server1'
     as_root server1 rm -f $switch_output
+    hold_seal
     freeze_guest server1
     withhold_state server1 &
     withholder=$!
-    expect 'PLAY RECAP' operator "DIFATO_KEYS=/home/user/cluster.keys $change_play -e difato_wait_seconds=3600"
+    expect 'PLAY RECAP' operator "PATH=/home/user/held:\$PATH DIFATO_KEYS=/home/user/cluster.keys \
+        $change_play -e difato_wait_seconds=3600"
     wait "$withholder"
     grep -A 3 'Switch without the state' <<<"$said" | grep -qF 'changed: [10.0.0.2]'
     has_changed server3 server0 server1
