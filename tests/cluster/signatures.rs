@@ -47,6 +47,8 @@ fn assert_few_changes(cluster: &Cluster, traffic: &mut Traffic, mut send: impl F
         });
         assert!(cluster.term() - began <= n * n / 2, "{} changes", cluster.term() - began);
     }
+    // A probation begins when its server leaves a term, so that change may still be under way.
+    traffic.await_more(100);
     // Further such requests have no effect.
     let term = cluster.term();
     let start = Instant::now();
